@@ -4,6 +4,7 @@
 
 use crate::Result;
 use crate::host::Host;
+use crate::process::start_child;
 use crate::rounds::Spread;
 use devts::{Builder, Config};
 use devts_nodes::{Kv, KvHandle};
@@ -146,13 +147,14 @@ async fn write_map(runtime: Arc<dyn Runtime>, directory: &Path, stops: bool) -> 
     }
 }
 
+/// The longest wait for the child process that fills a map, allowing for a slow disk.
+const FILL_TIMEOUT: Duration = Duration::from_secs(3600);
+
 /// Fills a map in a child process, then returns how many milliseconds a node takes to start from that data.
 async fn start_with_map(runtime: &Arc<dyn Runtime>, directory: &Path, how: &str) -> Result<f64> {
-    let filled =
-        Command::new(std::env::current_exe()?).arg(SUBCOMMAND).arg(directory).args(["fill", how]).status()?;
-    if !filled.success() {
-        return Err("the child process failed to write the map".into());
-    }
+    let mut command = Command::new(std::env::current_exe()?);
+    command.arg(SUBCOMMAND).arg(directory).args(["fill", how]);
+    start_child(command)?.with_timeout(FILL_TIMEOUT).wait_for_success()?;
     let start = Instant::now();
     let node = kv(runtime, directory).await?;
     let took = start.elapsed();

@@ -4,7 +4,7 @@ use crate::Result;
 use crate::child::Role;
 use crate::host::Host;
 use crate::options::Options;
-use crate::process::Process;
+use crate::process::{read_port, start_role};
 use std::time::Duration;
 
 /// The number of nodes, which form a full mesh.
@@ -26,18 +26,18 @@ pub(crate) fn run(options: &Options) -> Result<Vec<Idle>> {
 }
 
 fn watch(host: Host, time: Duration) -> Result<Idle> {
-    let mut first = Process::start(host, Role::Idle { port: None, watch: Duration::ZERO })?;
-    let port = Some(first.port()?);
+    let first = start_role(host, Role::Idle { port: None, watch: Duration::ZERO })?;
+    let port = Some(read_port(&first)?);
     let mut others = Vec::new();
     for _ in 2..NODES {
-        others.push(Process::start(host, Role::Idle { port, watch: Duration::ZERO })?);
+        others.push(start_role(host, Role::Idle { port, watch: Duration::ZERO })?);
     }
-    for other in &mut others {
-        other.port()?;
+    for other in &others {
+        read_port(other)?;
     }
-    let mut last = Process::start(host, Role::Idle { port, watch: time })?;
-    last.port()?;
-    let line = last.line()?;
+    let last = start_role(host, Role::Idle { port, watch: time })?;
+    read_port(&last)?;
+    let line = last.stdout().next_line()?;
     let numbers = line.split_whitespace().map(str::parse).collect::<Result<Vec<f64>, _>>()?;
     let [cpu, all, anonymous] = numbers[..] else {
         return Err(format!("invalid idle sample: {line:?}").into());

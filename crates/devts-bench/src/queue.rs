@@ -8,9 +8,10 @@ use crate::Result;
 use crate::child::end_with_parent;
 use crate::disk::{count_syncs, print};
 use crate::host::Host;
-use crate::process::{Process, free_ports};
+use crate::process::{start_child, three_ports};
 use bytes::Bytes;
 use devts::Cluster;
+use devts_harness::Child;
 use devts_nodes::queue::{Queue, Queues, QueuesHandle};
 use devts_nodes::store::{Store, status};
 use devts_rt::Runtime;
@@ -78,17 +79,17 @@ pub(crate) fn run_member(arguments: &[String]) -> Result {
 pub(crate) struct Members {
     pub(crate) queues: QueuesHandle,
     pub(crate) queue: Queue<Bytes>,
-    _others: [Process; 2],
+    _others: [Child; 2],
 }
 
 impl Members {
     pub(crate) async fn start(runtime: &Arc<dyn Runtime>, directory: &Path, load: Load) -> Result<Members> {
-        let ports = free_ports()?;
+        let ports = three_ports()?;
         let spawn = |member: usize| {
             let mut command = Command::new(std::env::current_exe()?);
             command.arg(MEMBER_SUBCOMMAND).arg(directory.join(member.to_string()));
             command.arg(load.workers.to_string()).args(ports.iter().cycle().skip(member).take(3));
-            Process::spawn(command)
+            start_child(command)
         };
         let _others = [spawn(1)?, spawn(2)?];
         let (queues, queue) = start(runtime, &directory.join("0"), load.workers, &ports).await?;

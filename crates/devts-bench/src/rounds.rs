@@ -7,7 +7,8 @@ use crate::host::Host;
 use crate::options::Options;
 use crate::others::{Others, QUIET, wait};
 use crate::pair::{Load, Sample};
-use crate::process::Process;
+use crate::process::{read_port, start_role};
+use devts_harness::Child;
 use std::fmt;
 use std::time::{Duration, Instant};
 
@@ -136,20 +137,19 @@ fn pair(host: Host, load: Load, [one, other]: [Transport; 2]) -> Result<Pair> {
 fn sample(host: Host, transport: Transport, load: Load) -> Result<(Sample, f64)> {
     let others = Others::start();
     let Load { size, pinned, .. } = load;
-    let receive =
-        |number, port| Process::start(host, Role::Receive { transport, size, number, port, pinned });
+    let receive = |number, port| start_role(host, Role::Receive { transport, size, number, port, pinned });
     let mut processes = vec![receive(0, None)?];
-    let mut ports = vec![processes[0].port()?];
+    let mut ports = vec![read_port(&processes[0])?];
     for number in 1..load.receivers {
         processes.push(receive(number, Some(ports[0]))?);
     }
-    for process in &mut processes[1..] {
-        ports.push(process.port()?);
+    for process in &processes[1..] {
+        ports.push(read_port(process)?);
     }
-    let mut emitter = Process::start(host, Role::Emit { transport, ports, load })?;
-    let sample = emitter.line()?.parse()?;
+    let emitter = start_role(host, Role::Emit { transport, ports, load })?;
+    let sample = emitter.stdout().next_line()?.parse()?;
     processes.push(emitter);
-    let ours: Vec<u32> = processes.iter().map(Process::id).collect();
+    let ours: Vec<u32> = processes.iter().map(Child::id).collect();
     Ok((sample, others.read(&ours)))
 }
 

@@ -3,9 +3,10 @@
 
 use crate::Result;
 use crate::host::Host;
-use crate::process::{Process, free_ports};
+use crate::process::{start_child, three_ports};
 use bytes::Bytes;
 use devts::Builder;
+use devts_harness::Child;
 use devts_nodes::store::{At, Machine, Store, StoreHandle, status};
 use devts_rt::Runtime;
 use serde::{Deserialize, Serialize};
@@ -122,7 +123,7 @@ fn member(runtime: &Arc<dyn Runtime>, directory: &Path, ports: &[String]) -> Res
 pub(crate) struct Trio {
     pub(crate) store: StoreHandle<Table>,
     probe: Arc<Probe>,
-    others: Vec<Process>,
+    others: Vec<Child>,
     directory: PathBuf,
     ports: [String; 3],
 }
@@ -132,7 +133,7 @@ impl Trio {
     pub(crate) async fn start(runtime: &Arc<dyn Runtime>, directory: &Path) -> Result<Trio> {
         for _ in 0..TRIES {
             let directory = directory.join("devts");
-            let ports = free_ports()?;
+            let ports = three_ports()?;
             std::fs::create_dir(&directory).map_err(|error| format!("{}: {error}", directory.display()))?;
             let others = vec![spawn(&directory, &ports, 1)?, spawn(&directory, &ports, 2)?];
             let store = StoreHandle::from(member(runtime, &directory.join("0"), &ports)?.await?);
@@ -155,7 +156,7 @@ impl Trio {
 
     /// Collects a report from each member.
     pub(crate) fn reports(&mut self) -> Result<Vec<Report>> {
-        let others = self.others.iter_mut().map(Process::ask);
+        let others = self.others.iter().map(|other| Ok(other.query("")?));
         let parse = |line: Result<String>| {
             let numbers = line?.split(' ').map(str::parse).collect::<Result<Vec<u64>, _>>()?;
             let [wait, rows, peak_memory] = numbers[..] else {
@@ -189,11 +190,11 @@ impl Trio {
     }
 }
 
-fn spawn(directory: &Path, ports: &[String; 3], member: usize) -> Result<Process> {
+fn spawn(directory: &Path, ports: &[String; 3], member: usize) -> Result<Child> {
     let mut command = Command::new(std::env::current_exe()?);
     command
         .arg(SUBCOMMAND)
         .arg(directory.join(member.to_string()))
         .args(ports.iter().cycle().skip(member).take(3));
-    Process::spawn(command)
+    start_child(command)
 }

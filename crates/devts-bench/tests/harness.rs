@@ -2,12 +2,17 @@
 //! in order, and fail the run otherwise. Performance is not checked.
 
 use std::process::Command;
+use std::time::Duration;
+
+/// The longest wait for a benchmark, allowing for a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(900);
 
 #[test]
 #[ignore = "slow"]
 fn short_run_produces_all_tables_and_the_chart() {
     let picture = std::env::temp_dir().join(format!("devts-bench-{}.svg", std::process::id()));
-    let output = Command::new(env!("CARGO_BIN_EXE_devts-bench"))
+    let mut command = Command::new(env!("CARGO_BIN_EXE_devts-bench"));
+    command
         .args([
             "--patience",
             "0",
@@ -23,9 +28,8 @@ fn short_run_produces_all_tables_and_the_chart() {
             "1",
             "--svg",
         ])
-        .arg(&picture)
-        .output()
-        .unwrap();
+        .arg(&picture);
+    let output = devts_harness::run_with(&mut command, b"", TIMEOUT).unwrap();
     let table = String::from_utf8_lossy(&output.stdout);
     let progress = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{progress}");

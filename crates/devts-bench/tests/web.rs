@@ -3,6 +3,10 @@
 
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
+
+/// The longest wait for a benchmark, allowing for a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Runs a command line that must succeed, and returns its table. `DIR` and `SVG` stand for a directory, which
 /// the run must leave empty, and for a plot, which is returned too.
@@ -16,7 +20,8 @@ fn run(line: &str) -> (String, String) {
         "SVG" => path.clone(),
         _ => PathBuf::from(argument),
     });
-    let output = Command::new(env!("CARGO_BIN_EXE_devts-bench")).args(arguments).output().expect("it starts");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_devts-bench"));
+    let output = devts_harness::run_with(command.args(arguments), b"", TIMEOUT).expect("the run completes");
     let table = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{table}{}", String::from_utf8_lossy(&output.stderr));
     let plot = std::fs::read_to_string(&path).unwrap_or_default();
@@ -70,15 +75,15 @@ fn traffic_counts_at_least_the_replicated_sessions() {
 
 #[test]
 fn option_of_another_subcommand_is_refused() {
-    let output =
-        Command::new(env!("CARGO_BIN_EXE_devts-bench")).args(["restart", "--quick"]).output().unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_devts-bench"));
+    let output = devts_harness::run(command.args(["restart", "--quick"])).unwrap();
     assert!(String::from_utf8_lossy(&output.stderr).contains("unknown option --quick"));
 }
 
 #[test]
 fn missing_redis_server_is_reported_with_a_remedy() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_devts-bench"));
-    let output = command.arg("web").env("PATH", "/nonexistent").output().unwrap();
+    let output = devts_harness::run(command.arg("web").env("PATH", "/nonexistent")).unwrap();
     assert!(!output.status.success());
     assert!(String::from_utf8_lossy(&output.stderr).contains("not in PATH: install it"));
 }

@@ -156,7 +156,7 @@ async fn count(mut stream: Box<dyn Stream>, arrived: Arc<AtomicU64>) {
 }
 
 fn main() -> Result {
-    devts_rigs::huge_pages::enable();
+    devts_harness::huge_pages::enable();
     let sizes: Vec<u64> = std::env::args().skip(1).filter_map(|size| size.parse().ok()).collect();
     if !sizes.is_empty() {
         return sizes.into_iter().try_for_each(idle);

@@ -7,8 +7,9 @@ mod machines;
 pub(crate) mod member;
 
 use crate::Result;
-use crate::process::{Process, free_ports};
+use crate::process::{start_child, three_ports};
 use crate::rounds::Spread;
+use devts_harness::Child;
 use member::{Load, Sample, Side};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -109,28 +110,28 @@ fn print_row(
 /// The three processes of one side.
 struct Cluster {
     side: Side,
-    members: Vec<Process>,
+    members: Vec<Child>,
 }
 
 impl Cluster {
     fn start(side: Side, directory: &Path) -> Result<Cluster> {
-        let ports = free_ports()?;
+        let ports = three_ports()?;
         let spawn = |index: usize| {
             let mut command = Command::new(std::env::current_exe()?);
             command.args([member::SUBCOMMAND, side.name(), &index.to_string()]);
             command.arg(directory.join(format!("{}-{index}", side.name()))).args(&ports);
-            Process::spawn(command)
+            start_child(command)
         };
-        let mut members = (0..ports.len()).map(spawn).collect::<Result<Vec<_>>>()?;
-        members[0].query(&WARM_UP.to_string())?;
+        let members = (0..ports.len()).map(spawn).collect::<Result<Vec<_>>>()?;
+        members[0].query(WARM_UP)?;
         Ok(Cluster { side, members })
     }
 
     fn run(&mut self, load: Load, place: Place) -> Result<Sample> {
         std::thread::sleep(PAUSE);
-        for process in &mut self.members {
+        for process in &self.members {
             if process.query(member::LEADS)?.parse::<bool>()? == (place == Place::Leader) {
-                return process.query(&load.to_string())?.parse();
+                return process.query(load)?.parse();
             }
         }
         Err(format!("the side `{}` has lost its leader", self.side.name()).into())

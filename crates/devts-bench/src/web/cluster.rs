@@ -4,8 +4,9 @@
 use super::rounds::TIMEOUT;
 use crate::Result;
 use crate::child::end_with_parent;
-use crate::process::Process;
+use crate::process::start_child;
 use devts::{Node, NodeHandle};
+use devts_harness::Child;
 use devts_nodes::{Hub, Kv, KvConfig, Limits};
 use devts_tokio::Tokio;
 use std::process::Command;
@@ -42,7 +43,7 @@ pub(super) fn kv() -> Kv {
 /// A running cluster.
 pub(super) struct Cluster<N: Node> {
     pub(super) node: NodeHandle<N>,
-    pub(super) others: [Process; 2],
+    pub(super) others: [Child; 2],
 }
 
 impl<N: Node> Cluster<N> {
@@ -52,7 +53,7 @@ impl<N: Node> Cluster<N> {
         let spawn = || {
             let mut command = Command::new(std::env::current_exe()?);
             command.args([MEMBER_SUBCOMMAND, N::kind(), &node.address().to_string()]);
-            Process::spawn(command)
+            start_child(command)
         };
         let others = [spawn()?, spawn()?];
         let cluster = Cluster { node, others };

@@ -1,15 +1,15 @@
 //! Starts three instances of the [service](super::service) as child processes, and fills them with sessions.
 
-use super::client::Client;
+use super::client;
 use super::server::Scratch;
 use super::service::{self, HTTP_ADDRESS, REDIS_URL, SESSION_CAPACITY};
 use crate::Result;
-use crate::process::Process;
+use crate::process::start_child;
 use devts::security::Keyring;
+use devts_harness::{Child, free_port};
 use std::ffi::OsString;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::Ipv4Addr;
 use std::process::Command;
-use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// The number of instances of a service.
@@ -26,13 +26,13 @@ const BATCH: u64 = 500;
 pub(super) struct Instance {
     /// The HTTP port.
     pub(super) port: u16,
-    pub(super) process: Process,
+    pub(super) process: Child,
     variables: Vec<(&'static str, OsString)>,
 }
 
 impl Instance {
     fn start(mut variables: Vec<(&'static str, OsString)>) -> Result<Instance> {
-        let port = stable_port()?;
+        let port = free_port()?;
         variables.push((HTTP_ADDRESS, loopback(port).into()));
         Ok(Instance { port, process: spawn(&variables)?, variables })
     }
@@ -43,13 +43,21 @@ impl Instance {
         Ok(())
     }
 
+    /// Returns whether the process has exited, or an error if it has exited with a failure.
+    pub(super) fn has_exited(&mut self) -> Result<bool> {
+        match self.process.exit_status() {
+            Some(status) if !status.success() => {
+                Err(self.process.error(format!("failed with {status}")).into())
+            }
+            status => Ok(status.is_some()),
+        }
+    }
+
     /// Waits until all parts of the instance work.
     pub(super) fn wait_until_ready(&mut self) -> Result {
         let start = Instant::now();
-        while let Err(reason) =
-            Client::connect(self.port).and_then(|mut client| client.get("/ready/all", None))
-        {
-            if self.process.has_exited()? || start.elapsed() > TIMEOUT {
+        while let Err(reason) = client::probe(self.port, "/ready/all") {
+            if self.has_exited()? || start.elapsed() > TIMEOUT {
                 return Err(
                     format!("the instance on port {} has not become ready: {reason}", self.port).into()
                 );
@@ -63,7 +71,7 @@ impl Instance {
 /// Starts a cluster with a key and data directories. `capacity` replaces the default number of sessions.
 pub(super) fn on_devts(scratch: &Scratch, capacity: Option<u64>) -> Result<Vec<Instance>> {
     let key = Keyring::generate()?;
-    let addresses = (0..INSTANCES).map(|_| stable_port().map(loopback)).collect::<Result<Vec<_>>>()?;
+    let addresses = (0..INSTANCES).map(|_| Ok(loopback(free_port()?))).collect::<Result<Vec<_>>>()?;
     start_all(|index| {
         let mut variables = vec![
             ("DEVTS_BIND", addresses[index].as_str().into()),
@@ -89,11 +97,11 @@ fn start_all(variables: impl Fn(usize) -> Vec<(&'static str, OsString)>) -> Resu
     Ok(instances)
 }
 
-fn spawn(variables: &[(&'static str, OsString)]) -> Result<Process> {
+fn spawn(variables: &[(&'static str, OsString)]) -> Result<Child> {
     let mut command = Command::new(std::env::current_exe()?);
     // An inherited variable could connect the instance to the user's own cluster or Redis server.
     command.arg(service::SUBCOMMAND).env_clear().envs(variables.iter().cloned());
-    Process::spawn(command)
+    start_child(command)
 }
 
 /// Creates `count` sessions, an equal share on each instance, as if they had last been used `idle` ago.
@@ -109,14 +117,14 @@ pub(super) fn fill(instances: &[Instance], count: u64, idle: Duration) -> Result
 }
 
 fn fill_through(port: u16, count: u64, idle: Duration) -> Result<Vec<String>> {
-    let mut client = Client::connect(port)?;
+    let mut connection = client::connect(port)?;
     let mut cookies = Vec::new();
     for created in (0..count).step_by(BATCH as usize) {
         if created > 0 && created.is_multiple_of(100 * BATCH) {
             eprintln!("the instance on port {port} has created {created} of {count} sessions");
         }
         let batch = BATCH.min(count - created);
-        let response = client.get(&format!("/fill/{batch}/{}", idle.as_secs()), None)?;
+        let response = client::get(&mut connection, &format!("/fill/{batch}/{}", idle.as_secs()), None)?;
         cookies.extend(response.body.lines().map(str::to_owned));
     }
     Ok(cookies)
@@ -124,14 +132,4 @@ fn fill_through(port: u16, count: u64, idle: Duration) -> Result<Vec<String>> {
 
 fn loopback(port: u16) -> String {
     format!("{}:{port}", Ipv4Addr::LOCALHOST)
-}
-
-/// Returns a free port below the ephemeral range, so that no outgoing connection takes it during a restart.
-fn stable_port() -> Result<u16> {
-    static TRIED: AtomicU16 = AtomicU16::new(0);
-    // Benchmarks that run at the same time start at different ports.
-    let first = 20_000 + (std::process::id() % 500) as u16 * 20;
-    let mut candidates = (0..1_000).map(|_| first + TRIED.fetch_add(1, Relaxed));
-    let free = candidates.find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok());
-    free.ok_or_else(|| format!("cannot find a free port from {first} on").into())
 }

@@ -1,7 +1,8 @@
 //! Starts Redis servers on loopback, with their files in a scratch directory.
 
 use crate::Result;
-use crate::process::{Process, free_ports};
+use crate::process::{start_child, three_ports};
+use devts_harness::{Child, free_port};
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, Pipeline};
 use std::io::ErrorKind;
@@ -63,20 +64,19 @@ pub(super) struct Redis {
     pub(super) client: Client,
     /// The URL of the primary.
     pub(super) url: String,
-    primary: Process,
-    replicas: Vec<Process>,
+    primary: Child,
+    replicas: Vec<Child>,
 }
 
 impl Redis {
     /// Starts a single server without persistence.
     pub(super) fn single(scratch: &Scratch) -> Result<Redis> {
-        let [port, ..] = free_ports()?;
-        Redis::primary(scratch, &port, &[])
+        Redis::primary(scratch, &free_port()?.to_string(), &[])
     }
 
     /// Starts a primary and two replicas with these settings, and waits until both replicas are in sync.
     pub(super) async fn replicated(scratch: &Scratch, settings: &[&str]) -> Result<Redis> {
-        let [port, replica_ports @ ..] = free_ports()?;
+        let [port, replica_ports @ ..] = three_ports()?;
         let mut redis = Redis::primary(scratch, &port, settings)?;
         let settings = [settings, &["--replicaof", "127.0.0.1", &port]].concat();
         for port in replica_ports {
@@ -103,23 +103,14 @@ impl Redis {
     }
 }
 
-fn spawn(scratch: &Scratch, port: &str, settings: &[&str]) -> Result<Process> {
+fn spawn(scratch: &Scratch, port: &str, settings: &[&str]) -> Result<Child> {
     let directory = scratch.path(&format!("redis-{port}"));
-    // An earlier server may have had the same port.
-    if directory.exists() {
-        std::fs::remove_dir_all(&directory)?;
-    }
     std::fs::create_dir(&directory)?;
     let mut command = Command::new(PROGRAM);
     command.args(["--bind", "127.0.0.1", "--port", port, "--save", "", "--repl-diskless-sync-delay", "0"]);
     command.arg("--dir").arg(directory).args(settings);
-    let mut server = Process::spawn(command)?;
-    // Polling the port instead could connect to another program that has taken it in the meantime.
-    let mut log = String::new();
-    while !log.contains("Ready to accept connections") {
-        log += &server.line().map_err(|error| format!("{error}\n{log}"))?;
-        log.push('\n');
-    }
+    let server = start_child(command)?;
+    server.stdout().skip_to("Ready to accept connections")?;
     Ok(server)
 }
 

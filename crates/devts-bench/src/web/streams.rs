@@ -9,7 +9,7 @@ use super::rounds::{Caller, TIMEOUT, compare, join};
 use super::server::{DURABLE, QUORUM_REPLICAS, Redis, Scratch, connect, replicate};
 use crate::Result;
 use crate::child::end_with_parent;
-use crate::process::{Process as Child, free_ports};
+use crate::process::{start_child, three_ports};
 use devts::security::Keyring;
 use devts::{Bytes, Process};
 use devts_nodes::Services;
@@ -47,7 +47,7 @@ async fn start(process: &Process) -> Result<(Services, Streams)> {
 }
 
 pub(super) async fn measure(options: &Options, scratch: &Scratch, report: &mut Report) -> Result {
-    let addresses = free_ports()?.map(|port| format!("127.0.0.1:{port}"));
+    let addresses = three_ports()?.map(|port| format!("127.0.0.1:{port}"));
     let key = Keyring::generate()?;
     let variables = |instance: usize| {
         [
@@ -61,7 +61,7 @@ pub(super) async fn measure(options: &Options, scratch: &Scratch, report: &mut R
     let spawn = |instance| {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg(MEMBER_SUBCOMMAND).envs(variables(instance));
-        Child::spawn(command)
+        start_child(command)
     };
     let _others = [spawn(1)?, spawn(2)?];
     let process = Process::from_vars(variables(0))?.with_runtime(Tokio::current()?);

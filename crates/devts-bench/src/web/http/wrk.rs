@@ -1,8 +1,9 @@
 //! Runs the load generator wrk, and reads its results.
 
 use crate::Result;
-use crate::process::Process;
+use crate::process::start_child;
 use crate::web::server::Scratch;
+use devts_harness::Child;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -74,9 +75,8 @@ pub(super) struct Measured {
 
 impl Wrk {
     pub(super) fn prepare(scratch: &Scratch) -> Result<Wrk> {
-        Command::new(PROGRAM).arg("--version").output().map_err(|error| {
-            format!("cannot start {PROGRAM}: {error}. Install it, for example with `apt install {PROGRAM}`")
-        })?;
+        devts_harness::run(Command::new(PROGRAM).arg("--version"))
+            .map_err(|error| format!("{error}. Install it, for example with `apt install {PROGRAM}`"))?;
         let script = scratch.path("requests.lua");
         std::fs::write(&script, SCRIPT)?;
         Ok(Wrk { script })
@@ -87,7 +87,7 @@ impl Wrk {
         let loads: Vec<_> = loads.collect();
         // All files are written first, so that the processes start together.
         let commands = loads.iter().map(|load| self.command(load)).collect::<Result<Vec<_>>>()?;
-        let processes = commands.into_iter().map(Process::spawn).collect::<Result<Vec<_>>>()?;
+        let processes = commands.into_iter().map(start_child).collect::<Result<Vec<_>>>()?;
         loads.iter().zip(processes).map(|(load, process)| finish(load, process)).collect()
     }
 
@@ -107,9 +107,9 @@ impl Wrk {
 }
 
 /// Waits for the result. A failed request is an error, because a failure can be faster than a success.
-fn finish(load: &Load<'_>, mut process: Process) -> Result<Measured> {
+fn finish(load: &Load<'_>, process: Child) -> Result<Measured> {
     let numbers = loop {
-        if let Some(numbers) = process.line()?.strip_prefix("measured ") {
+        if let Some(numbers) = process.stdout().next_line()?.strip_prefix("measured ") {
             break numbers.split(' ').map(str::parse).collect::<Result<Vec<f64>, _>>()?;
         }
     };

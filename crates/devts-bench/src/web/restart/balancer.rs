@@ -2,7 +2,8 @@
 //! requests, because that would hide failures.
 
 use crate::Result;
-use crate::web::client::{Client, Response};
+use crate::web::client;
+use devts_harness::http::{Connection, Response};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -41,7 +42,7 @@ impl Backend {
 fn keep_probing(backend: &Weak<Backend>) {
     let mut epoch = OUT_OF_SERVICE + 1;
     while let Some(backend) = backend.upgrade() {
-        if Client::connect(backend.port).and_then(|mut client| client.get("/ready", None)).is_ok() {
+        if client::probe(backend.port, "/ready").is_ok() {
             backend.epoch.store(epoch, Relaxed);
         } else {
             backend.epoch.store(OUT_OF_SERVICE, Relaxed);
@@ -58,7 +59,7 @@ pub(super) struct Balancer {
 }
 
 /// A connection, and the epoch in which it was opened.
-type IdleConnection = (u64, Client);
+type IdleConnection = (u64, Connection);
 
 impl Balancer {
     pub(super) fn new(backends: &[Arc<Backend>]) -> Balancer {
@@ -74,13 +75,13 @@ impl Balancer {
             if epoch == OUT_OF_SERVICE {
                 continue;
             }
-            let mut client = match connection {
-                Some((_, client)) => client,
-                None => Client::connect(backend.port)?,
+            let mut connection = match connection {
+                Some((_, connection)) => connection,
+                None => client::connect(backend.port)?,
             };
-            let response =
-                client.get(path, cookie).map_err(|error| format!("port {}: {error}", backend.port))?;
-            *idle = Some((epoch, client));
+            let response = client::get(&mut connection, path, cookie)
+                .map_err(|error| format!("port {}: {error}", backend.port))?;
+            *idle = Some((epoch, connection));
             return Ok(response);
         }
         Err("no instance passes its readiness probe".into())

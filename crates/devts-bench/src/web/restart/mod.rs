@@ -74,9 +74,9 @@ pub(crate) fn run(arguments: &[String]) -> Result {
 
 fn restart(instance: &mut Instance) -> Result<Restart> {
     let signalled = Instant::now();
-    instance.process.terminate()?;
+    instance.process.signal("TERM")?;
     let mut peak = 0;
-    while !instance.process.has_exited()? {
+    while !instance.has_exited()? {
         if signalled.elapsed() > TIMEOUT {
             return Err(format!("an instance has not exited within {TIMEOUT:?} of SIGTERM").into());
         }

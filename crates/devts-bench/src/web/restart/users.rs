@@ -149,7 +149,10 @@ impl User {
                 }
                 (cookie, counted)
             }
-            _ => (self.balancer.get("/login", None)?.cookie.ok_or("a login has set no cookie")?, 0),
+            _ => (
+                self.balancer.get("/login", None)?.cookie().ok_or("a login has set no cookie")?.to_owned(),
+                0,
+            ),
         });
         Ok(())
     }
