@@ -15,8 +15,8 @@ fn a_start_without_free_file_descriptors_returns_an_error() {
     }
     let me = std::env::current_exe().expect("failed to locate the test binary");
     let script = "ulimit -n 64; exec \"$0\" --exact a_start_without_free_file_descriptors_returns_an_error";
-    let child =
-        Command::new("sh").args(["-c", script]).arg(me).env(CHILD, "1").output().expect("failed to run sh");
+    let child = devts_harness::run(Command::new("sh").args(["-c", script]).arg(me).env(CHILD, "1"))
+        .expect("failed to run sh");
     assert!(child.status.success(), "{child:?}");
 }
 

@@ -3,8 +3,8 @@
 #![cfg(unix)]
 #![allow(clippy::print_stdout, reason = "the parent process reads the output")]
 
-use std::io::{BufRead, BufReader, Write};
-use std::process::{Command, Stdio};
+use devts_harness::{Child, TIMEOUT, run, wait_for};
+use std::process::Command;
 
 const IS_CHILD: &str = "DEVTS_TEST_CTRL_C";
 
@@ -35,31 +35,33 @@ fn simultaneous_signals_count_once_and_a_later_one_exits_the_process() {
 
 fn simultaneous_signals_count_once() -> bool {
     let program = std::env::current_exe().expect("the path of the test binary");
-    let mut child = Command::new(program)
-        .args(["child", "--exact", "--nocapture"])
-        .env(IS_CHILD, "")
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("a process can be started");
-    let mut lines = BufReader::new(child.stdout.take().expect("the stream is piped")).lines();
-    let mut prints = |wanted: &str| lines.by_ref().map_while(Result::ok).any(|line| line == wanted);
-    let id = child.id().to_string();
-    let run = |line: &str| {
-        let sent = Command::new("sh").args(["-c", line, &id]).status();
-        assert!(sent.expect("there is a shell").success());
+    let mut command = Command::new(program);
+    command.args(["child", "--exact", "--nocapture"]).env(IS_CHILD, "");
+    let mut child = Child::start("the child", &mut command).expect("a process can be started");
+    assert!(prints(&child, "waiting"));
+    // One shell sends both, to keep them close together. The kernel could coalesce two identical signals.
+    let sent = run(Command::new("sh").args(["-c", "kill -INT $0; kill -TERM $0", &child.id().to_string()]));
+    assert!(sent.expect("there is a shell").status.success());
+    let survived = prints(&child, "stopping") && {
+        child.send("");
+        prints(&child, "stopped")
     };
-    assert!(prints("waiting"));
-    run("kill -INT $0; kill -TERM $0"); // the kernel could coalesce two identical signals
-    let survived = prints("stopping")
-        && writeln!(child.stdin.take().expect("the stream is piped")).is_ok()
-        && prints("stopped");
-    let status = loop {
-        match child.try_wait().expect("the child can be polled") {
-            Some(status) => break status,
-            None => run("kill -TERM $0"), // repeat until one counts as a second signal
+    let status = wait_for("a signal that counts as the second one", || {
+        let status = child.exit_status();
+        if status.is_none() {
+            child.signal("TERM").expect("the child is not reaped yet");
         }
-    };
+        status
+    });
+    let status = status.expect("the child exits");
     assert!([Some(128 + 2), Some(128 + 15)].contains(&status.code()), "{status}");
     survived
+}
+
+/// Returns whether the child prints this line before it exits.
+fn prints(child: &Child, wanted: &str) -> bool {
+    #[expect(clippy::disallowed_types, reason = "the test waits for a real process")]
+    let deadline = std::time::Instant::now() + TIMEOUT;
+    let next_line = || child.stdout().next_line_before(deadline).expect("the child prints or exits");
+    std::iter::from_fn(next_line).any(|line| line == wanted)
 }

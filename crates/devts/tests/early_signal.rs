@@ -6,11 +6,11 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use devts::{Context, Node, Process, Result};
+use devts_harness::{Child, wait_for};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use std::future::pending;
-use std::io::{BufRead, BufReader, Lines};
 use std::os::unix::process::ExitStatusExt;
-use std::process::{ChildStdout, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -99,55 +99,32 @@ async fn program(mode: &str) -> Result {
     }
 }
 
-struct Child {
-    child: std::process::Child,
-    lines: Lines<BufReader<ChildStdout>>,
+/// Starts the child, waits until it expects a signal, and sends that signal.
+fn start_and_signal(mode: &str, signal: &str) -> Child {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args(["child", "--exact", "--nocapture"]).envs([(MODE, mode), ("DEVTS_BIND", "127.0.0.1:0")]);
+    let child = Child::start(format!("the child that {mode}"), &mut command).unwrap();
+    while child.stdout().next_line().unwrap() != "waiting" {}
+    child.signal(signal).unwrap();
+    child
 }
 
-impl Child {
-    /// Starts the child, and waits until it expects a signal.
-    fn start(mode: &str) -> Child {
-        let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["child", "--exact", "--nocapture"])
-            .envs([(MODE, mode), ("DEVTS_BIND", "127.0.0.1:0")])
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        assert!(lines.by_ref().map_while(std::io::Result::ok).any(|line| line == "waiting"), "{mode}");
-        Child { child, lines }
-    }
-
-    fn signal(self, name: &str) -> Child {
-        assert!(Command::new("kill").args([name, &self.child.id().to_string()]).status().unwrap().success());
-        self
-    }
-
-    /// Returns the exit status and the rest of the output.
-    fn wait(mut self) -> (ExitStatus, String) {
-        let output: Vec<_> = self.lines.by_ref().map(|line| line.unwrap()).collect();
-        (self.child.wait().unwrap(), output.join("\n"))
-    }
-}
-
-impl Drop for Child {
-    fn drop(&mut self) {
-        _ = self.child.kill();
-        _ = self.child.wait();
-    }
+/// Returns the exit status and the rest of the output.
+fn outcome(mut child: Child) -> (ExitStatus, String) {
+    (child.wait().unwrap(), child.stdout().rest().unwrap().join("\n"))
 }
 
 #[test]
 fn sigterm_after_a_join_stops_the_nodes_gracefully() {
     for mode in ["reaches run_until", "calls ctrl_c late", "waits in a later join"] {
-        let (status, output) = Child::start(mode).signal("-TERM").wait();
+        let (status, output) = outcome(start_and_signal(mode, "TERM"));
         assert!(status.success() && output.starts_with("node stops"), "{mode}: {status}: {output}");
     }
 }
 
 #[test]
 fn sigterm_during_the_first_join_terminates_the_program() {
-    let (status, _) = Child::start("waits in its first join").signal("-TERM").wait();
+    let (status, _) = outcome(start_and_signal("waits in its first join", "TERM"));
     assert_eq!(status.signal(), Some(SIGTERM));
 }
 
@@ -155,18 +132,21 @@ fn sigterm_during_the_first_join_terminates_the_program() {
 fn ctrl_c_terminates_a_program_without_run_until() {
     // A shell makes its background jobs ignore the signal, and the child would inherit that.
     signal_hook::flag::register_conditional_default(SIGINT, std::sync::Arc::new(true.into())).unwrap();
-    let (status, _) = Child::start("waits forever").signal("-INT").wait();
+    let (status, _) = outcome(start_and_signal("waits forever", "INT"));
     assert_eq!(status.signal(), Some(SIGINT));
 }
 
 #[test]
 fn second_sigterm_terminates_a_program_without_run_until() {
-    let mut child = Child::start("waits forever");
-    while child.child.try_wait().unwrap().is_none() {
-        child = child.signal("-TERM");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    assert_eq!(child.wait().0.code(), Some(128 + SIGTERM));
+    let mut child = start_and_signal("waits forever", "TERM");
+    let status = wait_for("a signal that counts as the second one", || {
+        let status = child.exit_status();
+        if status.is_none() {
+            child.signal("TERM").unwrap();
+        }
+        status
+    });
+    assert_eq!(status.unwrap().code(), Some(128 + SIGTERM));
 }
 
 #[test]
@@ -179,8 +159,8 @@ fn sigterm_ends_a_program_that_does_not_react_unless_it_handles_the_signal() {
         "has an earlier handler",
         "has a later handler",
     ];
-    let children = modes.map(|mode| Child::start(mode).signal("-TERM"));
-    let [waits, blocks, outlives, earlier, later] = children.map(Child::wait);
+    let children = modes.map(|mode| start_and_signal(mode, "TERM"));
+    let [waits, blocks, outlives, earlier, later] = children.map(outcome);
     for (status, output) in [waits, blocks] {
         assert_eq!((status.signal(), &*output), (Some(SIGTERM), "node stops"));
     }

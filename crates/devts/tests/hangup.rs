@@ -5,8 +5,8 @@
 #![allow(clippy::print_stdout, reason = "the parent process reads the output")]
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
-use std::io::{BufRead, BufReader, Lines, Write};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use devts_harness::{Child, wait_until};
+use std::process::Command;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -42,68 +42,29 @@ fn child() -> devts::Result {
     })
 }
 
-struct Process {
-    child: Child,
-    lines: Lines<BufReader<ChildStdout>>,
+/// Starts the child through `launcher`, and waits until its node runs.
+fn start(launcher: &str, mode: &str) -> Child {
+    let mut command = Command::new(launcher);
+    command.arg(std::env::current_exe().unwrap()).args(["child", "--exact", "--nocapture"]).env(MODE, mode);
+    let child = Child::start("the child", &mut command).unwrap();
+    expect_line(&child, "running");
+    child
 }
 
-impl Process {
-    /// Starts the child through `launcher`, and waits until its node runs.
-    fn start(launcher: &str, mode: &str) -> Process {
-        let mut child = Command::new(launcher)
-            .arg(std::env::current_exe().unwrap())
-            .args(["child", "--exact", "--nocapture"])
-            .env(MODE, mode)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        let mut process = Process { child, lines };
-        process.expect_line("running");
-        process
-    }
-
-    fn expect_line(&mut self, wanted: &str) {
-        assert!(self.lines.by_ref().map_while(Result::ok).any(|line| line == wanted), "no line {wanted:?}");
-    }
-
-    fn signal(&self, name: &str) {
-        assert!(Command::new("kill").args([name, &self.child.id().to_string()]).status().unwrap().success());
-    }
-
-    fn wait_until(&self, condition: impl Fn(u32) -> bool) {
-        while !condition(self.child.id()) {
-            std::thread::sleep(Duration::from_millis(5));
-        }
-    }
-
-    /// Waits until devts has decided to leave `SIGHUP` alone: its thread exits then. A new thread has the
-    /// name of its parent until it first runs, so the name must be absent for a while.
-    fn wait_for_decision(&self) {
-        self.wait_until(|pid| {
-            (0..10).all(|_| {
-                std::thread::sleep(Duration::from_millis(10));
-                let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
-                let mut names =
-                    threads.flat_map(|thread| std::fs::read_to_string(thread.path().join("comm")));
-                names.all(|name| name.trim() != "devts-hangup")
-            })
-        });
-    }
-
-    fn expect_clean_exit(mut self) {
-        writeln!(self.child.stdin.take().unwrap()).unwrap();
-        let status = self.child.wait().unwrap();
-        assert!(status.success(), "{status}");
-    }
+fn expect_line(child: &Child, wanted: &str) {
+    while child.stdout().next_line().unwrap() != wanted {}
 }
 
-impl Drop for Process {
-    fn drop(&mut self) {
-        _ = self.child.kill();
-        _ = self.child.wait();
-    }
+/// Waits until devts has decided to leave `SIGHUP` alone: its thread exits then. A new thread has the name of
+/// its parent until it first runs, so the name must be absent for a while.
+fn wait_for_decision(child: &Child) {
+    let is_absent = |_| {
+        std::thread::sleep(Duration::from_millis(10));
+        let threads = std::fs::read_dir(format!("/proc/{}/task", child.id())).unwrap().flatten();
+        let mut names = threads.flat_map(|thread| std::fs::read_to_string(thread.path().join("comm")));
+        names.all(|name| name.trim() != "devts-hangup")
+    };
+    wait_until("the exit of the thread `devts-hangup`", || (0..10).all(is_absent)).unwrap();
 }
 
 /// Returns whether a signal mask of the process, such as `SigIgn:`, contains `SIGHUP`.
@@ -118,36 +79,36 @@ fn hangup_stops_gracefully_and_a_second_one_does_not_abort_the_stop() {
     if has_hangup(std::process::id(), "SigIgn:") {
         return eprintln!("skipped: the tests run under `nohup`, which the child inherits");
     }
-    let mut process = Process::start("env", "plain");
-    process.wait_until(|pid| has_hangup(pid, "SigCgt:"));
-    process.signal("-HUP");
-    process.expect_line("left");
+    let mut child = start("env", "plain");
+    wait_until("a handler of SIGHUP", || has_hangup(child.id(), "SigCgt:")).unwrap();
+    child.signal("HUP").unwrap();
+    expect_line(&child, "left");
     for _ in 0..5 {
         std::thread::sleep(Duration::from_millis(50)); // signals within 100 ms would count as one anyway
-        process.signal("-HUP");
+        child.signal("HUP").unwrap();
     }
-    process.expect_clean_exit();
+    child.stop().unwrap();
 }
 
 #[test]
 fn hangup_stays_ignored_under_nohup() {
-    let mut process = Process::start("nohup", "plain");
-    process.wait_for_decision();
-    assert!(has_hangup(process.child.id(), "SigIgn:"));
-    process.signal("-TERM");
-    process.expect_line("left");
-    process.expect_clean_exit();
+    let mut child = start("nohup", "plain");
+    wait_for_decision(&child);
+    assert!(has_hangup(child.id(), "SigIgn:"));
+    child.signal("TERM").unwrap();
+    expect_line(&child, "left");
+    child.stop().unwrap();
 }
 
 #[test]
 fn program_with_its_own_hangup_handler_keeps_running() {
-    let mut process = Process::start("env", "reloads");
-    process.wait_for_decision();
+    let mut child = start("env", "reloads");
+    wait_for_decision(&child);
     for _ in 0..3 {
-        process.signal("-HUP");
-        assert_eq!(process.lines.next().unwrap().unwrap(), "reloaded");
+        child.signal("HUP").unwrap();
+        assert_eq!(child.stdout().next_line().unwrap(), "reloaded");
     }
-    process.signal("-TERM");
-    process.expect_line("left");
-    process.expect_clean_exit();
+    child.signal("TERM").unwrap();
+    expect_line(&child, "left");
+    child.stop().unwrap();
 }

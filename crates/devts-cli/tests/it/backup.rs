@@ -2,6 +2,7 @@
 
 use crate::cluster::{command, failure, text};
 use crate::kv::store_node;
+use devts_harness::Child;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::process::Stdio;
@@ -60,8 +61,10 @@ fn backup_is_piped_into_a_restore_with_or_without_a_temporary_directory() {
             .spawn()
             .unwrap();
         let mut restore = devts(&["restore", &new.port(), "/dev/stdin", "--replace"]);
-        let restored = restore.stdin(backup.stdout.take().unwrap()).output().unwrap();
-        assert!(backup.wait().unwrap().success() && restored.status.success(), "{restored:?}");
+        restore.stdin(backup.stdout.take().unwrap()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut backup = Child::adopt("devts backup", backup);
+        Child::adopt("devts restore", restore.spawn().unwrap()).wait_for_success().unwrap();
+        backup.wait_for_success().unwrap();
         assert_eq!(text(&["kv", "get", &new.port(), "key"]).trim(), temporary);
     }
     assert_eq!(fs::read_dir(root.join("present")).unwrap().count(), 0);

@@ -5,6 +5,7 @@ use devts::codecs::Codec;
 use devts::membership::GUEST;
 use devts::stats::PeerStats;
 use devts::{Bytes, Event, Node};
+use devts_harness::Child;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -131,7 +132,8 @@ fn watch_reports_lines_dropped_for_slow_reader() {
     let shop = Member::run(1, None, Shop::default());
     let (reader, writer) = std::io::pipe().unwrap();
     let mut command = command(&["watch", &shop.port(), "--events", "order.placed"]);
-    let mut watch = command.stdout(writer.try_clone().unwrap()).stderr(writer).spawn().unwrap();
+    let watch = command.stdout(writer.try_clone().unwrap()).stderr(writer).spawn().unwrap();
+    let _watch = Child::adopt("devts watch", watch);
     drop(command); // closes this process's copies of the pipe's write end
     shop.wait_for(2);
     shop.block_on(async {
@@ -163,8 +165,6 @@ fn watch_reports_lines_dropped_for_slow_reader() {
         }
     }
     assert!(notes > 0, "expected some lines to be dropped");
-    watch.kill().unwrap();
-    watch.wait().unwrap();
 }
 
 #[test]
@@ -195,9 +195,9 @@ fn commands_exit_when_stdout_is_closed() {
     let member = Member::start(1, None);
     let port = &member.port();
     for command in [&["members", port, "--watch"][..], &["top", port]] {
-        let mut running = Running::start(command);
+        let mut running = Running::start_and_read_until(command, "n1 ");
         running.wait_for("n1 ");
-        assert_eq!(running.close(), 0, "{command:?}");
+        assert_eq!(running.wait(), 0, "{command:?}");
     }
     member.wait_for(1);
 }

@@ -1,13 +1,12 @@
 //! Helpers that run cluster members in the test process, and `devts` as a child process.
 
 use devts::{Builder, Cluster, Node, NodeHandle, NodeId};
+use devts_harness::{Child, run};
 use serde_json::Value;
-use std::io::{BufRead, BufReader, Lines};
 use std::net::SocketAddr;
-use std::process::{Child, ChildStdout, Command, Output, Stdio};
+use std::process::{Command, Output};
 use std::sync::mpsc::{Sender, channel};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::runtime::Runtime;
 
 /// A member without handlers.
@@ -102,58 +101,33 @@ impl<N: Node> Member<N> {
     }
 }
 
-/// A running `devts` process.
-pub(crate) struct Running {
-    child: Child,
-    lines: Option<Lines<BufReader<ChildStdout>>>,
-}
+/// A `devts` command that keeps printing. Its methods panic on failure.
+pub(crate) struct Running(Child);
 
 impl Running {
     pub(crate) fn start(arguments: &[&str]) -> Running {
-        let mut child = command(arguments).stdout(Stdio::piped()).spawn().unwrap();
-        let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        Running { child, lines: Some(lines) }
+        Running(Child::start("devts", &mut command(arguments)).unwrap())
+    }
+
+    /// Like `start`, but closes the process's stdout after the first line that contains `text`.
+    pub(crate) fn start_and_read_until(arguments: &[&str], text: &str) -> Running {
+        Running(Child::start_and_read_until("devts", &mut command(arguments), text).unwrap())
     }
 
     /// Returns the next line of output that contains `text`.
     pub(crate) fn wait_for(&mut self, text: &str) -> String {
-        let mut lines = self.lines.iter_mut().flatten().map(Result::unwrap);
-        lines
-            .find(|line| line.contains(text))
-            .unwrap_or_else(|| panic!("the command exited before printing {text:?}"))
-    }
-
-    /// Closes the process's stdout, waits for it to exit, and returns the exit code.
-    pub(crate) fn close(mut self) -> i32 {
-        self.lines = None;
-        self.wait()
+        self.0.stdout().skip_to(text).unwrap()
     }
 
     /// Sends `SIGINT` and returns the exit code.
-    pub(crate) fn stop(mut self) -> i32 {
-        let pid = self.child.id().to_string();
-        assert!(Command::new("kill").args(["-INT", &pid]).status().unwrap().success());
-        self.child.wait().unwrap().code().unwrap()
+    pub(crate) fn stop(self) -> i32 {
+        self.0.signal("INT").unwrap();
+        self.wait()
     }
 
     /// Waits for the process to exit on its own and returns the exit code.
-    pub(crate) fn wait(mut self) -> i32 {
-        let start = Instant::now();
-        loop {
-            if let Some(status) = self.child.try_wait().unwrap() {
-                return status.code().unwrap();
-            }
-            assert!(start.elapsed() < Duration::from_secs(60), "the command did not exit");
-            sleep(Duration::from_millis(50));
-        }
-    }
-}
-
-/// Kills the process, so that a failing test does not leak it.
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+    pub(crate) fn wait(self) -> i32 {
+        self.0.with_timeout(Duration::from_secs(60)).wait().unwrap().code().unwrap()
     }
 }
 
@@ -170,7 +144,7 @@ pub(crate) fn command(arguments: &[&str]) -> Command {
 
 /// Runs `devts` with these arguments.
 pub(crate) fn devts(arguments: &[&str]) -> Output {
-    command(arguments).output().unwrap()
+    run(&mut command(arguments)).unwrap()
 }
 
 /// Runs `devts`, asserts that it succeeds, and returns its stdout.

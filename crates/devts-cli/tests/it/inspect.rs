@@ -4,6 +4,7 @@ use crate::cluster::{Member, Quiet, command, devts, failure, json, text};
 use devts::NodeId;
 use devts::security::Keyring;
 use devts::stats::PeerStats;
+use devts_harness::{free_port, run};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::time::Duration;
 
@@ -294,10 +295,10 @@ fn exit_codes_distinguish_failure_causes() {
     assert_eq!(code, 4, "{error}");
     assert!(error.contains("5c1e") && error.contains("n7 at 127.0.0.1:"), "{error}");
 
-    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let (code, error) = failure(&["members", &free.to_string()]);
+    let free = format!("127.0.0.1:{}", free_port().unwrap());
+    let (code, error) = failure(&["members", &free]);
     assert_eq!(code, 3, "{error}");
-    assert!(error.contains(&free.to_string()) && error.contains("cluster port"), "{error}");
+    assert!(error.contains(&free) && error.contains("cluster port"), "{error}");
 
     let (code, error) = failure(&["members", &member.port(), "--cluster", "orders"]);
     assert_eq!(code, 3, "{error}");
@@ -333,8 +334,8 @@ fn missing_key_error_names_the_option_and_no_rust_api() {
     let member = Member::of(devts::join((), Quiet).cluster("shop").security(key));
     let expected = "it requires a cluster key; pass `--key FILE`, or set DEVTS_KEYS or DEVTS_KEY_FILE\n";
     // The cluster name is correct in both cases, so the error must not blame its variable.
-    let with_option = command(&["members", &member.port(), "--cluster", "shop"]).output();
-    let with_variable = command(&["members", &member.port()]).env("DEVTS_CLUSTER", "shop").output();
+    let with_option = run(&mut command(&["members", &member.port(), "--cluster", "shop"]));
+    let with_variable = run(command(&["members", &member.port()]).env("DEVTS_CLUSTER", "shop"));
     for output in [with_option.unwrap(), with_variable.unwrap()] {
         let error = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(3), "{error}");
@@ -353,7 +354,7 @@ fn key_and_cluster_name_are_read_from_environment() {
     let member = Member::of(devts::join((), Quiet).cluster("store").security(security));
     let run = |cluster: &str, options: &[&str]| {
         let mut command = command(&[&["members", &member.port()], options].concat());
-        let output = command.env("DEVTS_KEY_FILE", &file).env("DEVTS_CLUSTER", cluster).output().unwrap();
+        let output = run(command.env("DEVTS_KEY_FILE", &file).env("DEVTS_CLUSTER", cluster)).unwrap();
         (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
     };
     let (code, list) = run("store\r", &[]);
@@ -375,7 +376,7 @@ fn key_in_environment_takes_precedence_over_other_variables() {
             .env("DEVTS_KEYS", keys)
             .env("DEVTS_KEY_FILE", "missing.keys")
             .env("DEVTS_CA_FILE", "missing.pem");
-        let output = command.output().unwrap();
+        let output = run(&mut command).unwrap();
         (output.status.code(), String::from_utf8(output.stderr).unwrap())
     };
     assert_eq!(run(&format!("'{key}'\r")), (Some(0), String::new()));

@@ -1,6 +1,6 @@
 //! Tests the commands against instances whose nodes share one port.
 
-use crate::cluster::{Member, Quiet, Running, command, failure, json, text};
+use crate::cluster::{Member, Quiet, Running, command, devts, failure, json, text};
 use devts::{Builder, Event, Node, NodeHandle, NodeId, Process};
 use devts_nodes::Kv;
 use devts_nodes::store::{At, Machine, Store, StoreHandle};
@@ -236,7 +236,7 @@ fn command_uses_the_certificate_of_a_running_instance_from_the_environment() {
     assert_eq!(first.id().get(), 7);
 
     let run = |arguments: &[&str]| {
-        let output = command(arguments).envs(variables.clone()).output().unwrap();
+        let output = devts_harness::run(command(arguments).envs(variables.clone())).unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()
     };
@@ -251,8 +251,7 @@ fn members_reports_a_store_that_survives_no_failure() {
     let processes = [(); 2].map(|()| Process::temporary().unwrap());
     let store = |process: &Process| Store::open(process.path("store").unwrap()).unwrap();
     let first = Member::of(processes[0].join(store(&processes[0])));
-    let warnings =
-        || String::from_utf8(command(&["members", &first.port()]).output().unwrap().stderr).unwrap();
+    let warnings = || String::from_utf8(devts(&["members", &first.port()]).stderr).unwrap();
     assert_eq!(warnings(), "", "a single instance is what the operator asked for");
 
     let _second = Member::of(devts::join(first.address(), store(&processes[1])).expect(1));

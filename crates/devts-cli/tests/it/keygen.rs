@@ -4,7 +4,7 @@ use devts::security::Keyring;
 use std::process::{Command, Output};
 
 fn keygen(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_devts")).arg("keygen").args(arguments).output().unwrap()
+    devts_harness::run(Command::new(env!("CARGO_BIN_EXE_devts")).arg("keygen").args(arguments)).unwrap()
 }
 
 #[test]

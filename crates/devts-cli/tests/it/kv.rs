@@ -2,12 +2,11 @@
 
 use crate::cluster::{Member, Quiet, Running, command, devts, failure, json, text};
 use devts::NodeId;
+use devts_harness::{Child, TIMEOUT, run_with};
 use devts_nodes::store::{Store, StoreHandle};
 use devts_nodes::{Kv, KvHandle, VALUE_MAX};
-use std::io::Write;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Stdio;
 use std::time::Duration;
 
 #[test]
@@ -53,9 +52,7 @@ fn put(port: &str, value: &[u8]) -> (i32, String) {
 
 fn put_as(option: &str, port: &str, value: &[u8]) -> (i32, String) {
     let mut command = command(&["kv", "put", port, "a", option]);
-    let mut child = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let _ = child.stdin.take().unwrap().write_all(value); // the command stops reading an oversized value
-    let output = child.wait_with_output().unwrap();
+    let output = run_with(&mut command, value, TIMEOUT).unwrap();
     (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
 }
 
@@ -86,7 +83,8 @@ fn put_succeeds_when_stderr_is_closed() {
     let port = &member.port();
     let (reader, notes) = std::io::pipe().unwrap();
     drop(reader);
-    let status = command(&["kv", "put", port, "a", "--sdtin"]).stderr(notes).status().unwrap();
+    let put = command(&["kv", "put", port, "a", "--sdtin"]).stderr(notes).spawn().unwrap();
+    let status = Child::adopt("devts kv put", put).wait().unwrap();
     assert_eq!(status.code(), Some(0));
     assert_eq!(text(&["kv", "get", port, "a"]), "--sdtin\n");
 }

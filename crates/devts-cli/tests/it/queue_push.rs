@@ -3,14 +3,14 @@
 use crate::cluster::{command, failure, json, text};
 use devts::Process;
 use devts::security::Keyring;
+use devts_harness::{Child, TIMEOUT, run_with};
 use devts_nodes::Services;
 use devts_nodes::queue::RemoteQueues;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::net::IpAddr;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 use tokio::runtime::Runtime;
@@ -64,11 +64,7 @@ impl Drop for Instance {
 
 /// Runs a command with this standard input, and returns its exit code, stdout and stderr.
 fn run(command: &mut Command, input: &str) -> (i32, String, String) {
-    let mut child =
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    // The command may fail before it has read everything.
-    _ = child.stdin.take().unwrap().write_all(input.as_bytes());
-    let output = child.wait_with_output().unwrap();
+    let output = run_with(command, input.as_bytes(), TIMEOUT).unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap().trim().to_owned();
     (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }
@@ -161,14 +157,12 @@ fn bulk_push_waits_for_the_workers_and_does_not_hold_back_a_slow_input() {
     let instance = Instance::start();
     let jobs = instance.worker::<u8>("mail");
     let mut push = instance.push(&["mail", "--capacity", "4", "--json"]);
-    let mut child = push.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    let mut input = child.stdin.take().unwrap();
+    let mut child = Child::start("devts queue push", &mut push).unwrap();
     for numbers in [0..1, 1..20] {
-        numbers.clone().for_each(|number| writeln!(input, "{number}").unwrap());
+        numbers.clone().for_each(|number| child.send(number));
         numbers.for_each(|number| assert_eq!(jobs.recv_timeout(LIMIT), Ok(number)));
     }
-    drop(input);
-    assert_eq!(child.wait_with_output().unwrap().stdout, b"{\"count\":20}\n");
+    assert_eq!(child.stop().unwrap(), [r#"{"count":20}"#]);
 }
 
 #[test]

@@ -166,11 +166,12 @@ fn status_and_its_exit_code_follow_the_failures_of_a_store() {
     first.fill();
     assert!(status_with_code(address, 0).contains("raft-store/queues is healthy"));
     assert!(failure(&["store", "reinstate", address]).1.contains("no store is superseded"));
-    let mut watch = Running::start(&["store", "status", address, "--watch", "--json"]);
+    let down = r#""state":"down""#;
+    let mut watch = Running::start_and_read_until(&["store", "status", address, "--watch", "--json"], down);
     watch.wait_for(r#""health":"healthy""#);
     drop(third);
-    watch.wait_for(r#""state":"down""#);
-    assert_eq!(watch.close(), 0);
+    watch.wait_for(down);
+    assert_eq!(watch.wait(), 0);
     status_with_code(address, 7);
     drop(second);
     assert!(status_with_code(address, 8).contains("so writes fail"));

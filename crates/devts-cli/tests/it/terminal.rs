@@ -1,6 +1,7 @@
 //! Tests for terminal output: colours, small windows and control characters.
 
 use crate::cluster::{Member, command, devts, text};
+use devts_harness::Child;
 use devts_nodes::Kv;
 use rustix::fs::OFlags;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
@@ -30,12 +31,15 @@ fn shown(width: u16, kind: &str, colours: bool, arguments: &[&str]) -> String {
     if !colours {
         command.env("NO_COLOR", "1");
     }
-    let mut child = command.stdout(end.unwrap()).spawn().unwrap();
+    let mut child = Child::adopt("devts", command.stdout(end.unwrap()).spawn().unwrap());
     drop(command); // close our copy of the terminal, or the read below would never see EOF
-    let mut bytes = Vec::new();
-    let _ = File::from(screen).read_to_end(&mut bytes); // Linux reports EOF on a pty as an error
+    let reader = std::thread::spawn(move || {
+        let mut bytes = Vec::new();
+        let _ = File::from(screen).read_to_end(&mut bytes); // Linux reports EOF on a pty as an error
+        bytes
+    });
     assert!(child.wait().unwrap().success(), "{arguments:?}");
-    String::from_utf8(bytes).unwrap().replace("\r\n", "\n")
+    String::from_utf8(reader.join().unwrap()).unwrap().replace("\r\n", "\n")
 }
 
 #[test]

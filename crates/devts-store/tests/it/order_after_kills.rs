@@ -2,13 +2,13 @@
 
 use devts::toolkit::unblock_disk;
 use devts::{Process, Result};
+use devts_harness::{Child, free_ports};
 use devts_store::{At, Machine, Store, StoreError, StoreHandle, status};
 use futures_util::stream::{self, StreamExt};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::io::Write;
+use std::process::Command;
 use std::time::Duration;
 
 const TEST: &str = "order_after_kills::pipelines_stay_in_order_while_leaders_are_killed";
@@ -61,36 +61,20 @@ async fn serve() -> Result {
     Ok(())
 }
 
-struct Instance {
-    child: Child,
-    output: BufReader<ChildStdout>,
-}
-
-impl Instance {
-    /// Returns whether the instance leads, and the number of its last command.
-    fn report(&mut self) -> Result<(bool, u64)> {
-        writeln!(self.child.stdin.as_mut().unwrap())?;
-        let mut lines = (&mut self.output).lines().map(|line| line.unwrap());
-        let report = lines.find_map(|line| Some(line.split_once(REPORT)?.1.to_owned()));
-        let report = report.expect("the instance has exited");
-        let [leads, last, out_of_order] = report.split(' ').collect::<Vec<_>>()[..] else {
-            panic!("{report}")
-        };
-        assert_eq!(out_of_order, "0", "commands were applied out of order");
-        Ok((leads.parse()?, last.parse()?))
-    }
-}
-
-impl Drop for Instance {
-    fn drop(&mut self) {
-        _ = self.child.kill().and_then(|()| self.child.wait());
-    }
+/// Returns whether the instance leads, and the number of its last command.
+fn report(instance: &Child) -> Result<(bool, u64)> {
+    instance.send("");
+    let line = instance.stdout().skip_to(REPORT)?;
+    let (_, report) = line.split_once(REPORT).unwrap();
+    let [leads, last, out_of_order] = report.split(' ').collect::<Vec<_>>()[..] else { panic!("{report}") };
+    assert_eq!(out_of_order, "0", "commands were applied out of order");
+    Ok((leads.parse()?, last.parse()?))
 }
 
 /// Returns the leader, once every instance has completed further commands.
 #[expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "the processes run in real time")]
-fn leader_after_progress(instances: &mut [Instance]) -> Result<usize> {
-    let mut reports = || instances.iter_mut().map(Instance::report).collect::<Result<Vec<_>>>();
+fn leader_after_progress(instances: &[Child]) -> Result<usize> {
+    let reports = || instances.iter().map(report).collect::<Result<Vec<_>>>();
     let before = reports()?;
     let deadline = std::time::Instant::now() + Duration::from_secs(300);
     loop {
@@ -111,22 +95,21 @@ fn pipelines_stay_in_order_while_leaders_are_killed() -> Result {
         return devts::block_on(serve());
     }
     let owner = Process::temporary()?;
-    let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    let addresses = listeners.map(|listener| listener.local_addr().unwrap().to_string());
-    let start = |index: usize| -> Result<Instance> {
+    let first_port = free_ports(3)?;
+    let addresses = [0, 1, 2].map(|offset| format!("127.0.0.1:{}", first_port + offset));
+    let start = |index: usize| -> Result<Child> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["--exact", TEST, "--ignored", "--nocapture"]).env(INSTANCE, "1");
         command.env("DEVTS_BIND", &addresses[index]).env("DEVTS_SEEDS", addresses.join(","));
         command.env("DEVTS_EXPECT", "3").env("DEVTS_DATA", owner.data_dir()?.join(index.to_string()));
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        Ok(Instance { output: BufReader::new(child.stdout.take().unwrap()), child })
+        Ok(Child::start(format!("instance {index}"), &mut command)?)
     };
     let mut instances = (0..addresses.len()).map(start).collect::<Result<Vec<_>>>()?;
     for _ in 0..KILLS {
-        let leader = leader_after_progress(&mut instances)?;
+        let leader = leader_after_progress(&instances)?;
         drop(instances.remove(leader));
-        leader_after_progress(&mut instances)?;
+        leader_after_progress(&instances)?;
         instances.insert(leader, start(leader)?);
     }
-    leader_after_progress(&mut instances).map(drop)
+    leader_after_progress(&instances).map(drop)
 }

@@ -55,7 +55,6 @@ async fn a_node_joins_through_any_member(runtime: ArcRuntime) {
 }
 
 async fn nodes_that_started_alone_merge(runtime: ArcRuntime) {
-    // Another process could take these ports in the meantime, which is unlikely.
     let a = free_address(&runtime).await;
     let b = free_address(&runtime).await;
     let first = ledger(&runtime, b).bind(a).await.unwrap();

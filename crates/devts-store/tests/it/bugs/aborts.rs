@@ -53,7 +53,7 @@ fn repair(name: &str) -> Result {
     let run = |skip: &str| -> Result<_> {
         let mut program = Command::new(std::env::current_exe()?);
         program.args(["--exact", &format!("bugs::aborts::{name}"), "--nocapture"]);
-        let output = program.env(DATA, owner.data_dir()?).env("DEVTS_SKIP", skip).output()?;
+        let output = devts_harness::run(program.env(DATA, owner.data_dir()?).env("DEVTS_SKIP", skip))?;
         Ok((output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned()))
     };
     let mut skip = None;

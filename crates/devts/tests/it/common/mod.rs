@@ -169,10 +169,13 @@ pub fn until<F: Future<Output = bool>>(
     }
 }
 
-/// Returns an address with an unused port. Another process could still take the port before the test binds
-/// it.
+/// Returns an address with an unused port, which no other test can take.
 pub async fn free_address(runtime: &ArcRuntime) -> SocketAddr {
-    runtime.transport().listen(([127, 0, 0, 1], 0).into()).await.unwrap().address()
+    if runtime.name() == "sim" {
+        // The simulator assigns its ports in sequence, and a real port would differ between runs of one seed.
+        return runtime.transport().listen(([127, 0, 0, 1], 0).into()).await.unwrap().address();
+    }
+    ([127, 0, 0, 1], devts_harness::free_port().unwrap()).into()
 }
 
 /// A numbered event.

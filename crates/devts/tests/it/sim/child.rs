@@ -2,8 +2,11 @@
 
 use std::env;
 use std::process::Command;
+use std::time::Duration;
 
 const CHILD: &str = "DEVTS_TESTS_CHILD";
+/// Allows for many random seeds on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Returns whether this process was started by `run`. Tests that fail on purpose do nothing otherwise.
 pub(crate) fn is_child() -> bool {
@@ -15,7 +18,7 @@ pub(crate) fn run(test: &str, variable: (&str, &str)) -> (bool, String) {
     let exe = env::current_exe().expect("the path of the test program");
     let mut command = Command::new(exe);
     command.args(["--exact", test, "--nocapture"]).env(CHILD, "1").env(variable.0, variable.1);
-    let output = command.output().expect("the test program starts");
+    let output = devts_harness::run_with(&mut command, b"", TIMEOUT).expect("the test program completes");
     let text =
         format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(text.contains("running 1 test"), "{text}");
