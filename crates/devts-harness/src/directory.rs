@@ -6,7 +6,10 @@ use std::{env, fs, process};
 
 /// An empty temporary directory, which is removed on drop.
 #[derive(Debug)]
-pub struct Directory(PathBuf);
+pub struct Directory {
+    path: PathBuf,
+    is_kept: bool,
+}
 
 impl Directory {
     /// Creates a directory with `name` in its unique name.
@@ -21,18 +24,25 @@ impl Directory {
         // A killed process with the same id may have left it behind.
         let _ = fs::remove_dir_all(&path);
         fs::create_dir_all(&path).unwrap_or_else(|error| panic!("cannot create {}: {error}", path.display()));
-        Directory(path)
+        Directory { path, is_kept: false }
     }
 
     /// Returns the path of the directory.
     pub fn path(&self) -> &Path {
-        &self.0
+        &self.path
+    }
+
+    /// Leaves the directory in place on drop, so that it can be inspected after a failure.
+    pub fn keep(&mut self) {
+        self.is_kept = true;
     }
 }
 
 impl Drop for Directory {
     fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
+        if !self.is_kept {
+            let _ = fs::remove_dir_all(&self.path);
+        }
     }
 }
 

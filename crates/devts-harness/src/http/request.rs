@@ -41,7 +41,8 @@ impl Request {
         Connection::open(port)?.send(&self.header("connection", "close"))
     }
 
-    pub(super) fn encode(&self) -> Vec<u8> {
+    /// Returns the bytes of the request, for a test that sends them itself.
+    pub fn encode(&self) -> Vec<u8> {
         let length = self.body.len().to_string();
         let is_set = |name: &str| self.headers.iter().any(|header| header.0.eq_ignore_ascii_case(name));
         let defaults = [("host", "localhost"), ("content-length", &length)];
