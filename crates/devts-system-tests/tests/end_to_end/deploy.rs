@@ -1,0 +1,56 @@
+//! Reads the Kubernetes, Compose and systemd files in `examples/deploy`, and tests that a process reads each
+//! of their settings. The modules `pods` and `systemd` run the service with those settings.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use yaml_rust2::{Yaml, YamlLoader};
+
+const KUBERNETES: &str = include_str!("../../../../examples/deploy/kubernetes.yaml");
+const EPHEMERAL: &str = include_str!("../../../../examples/deploy/kubernetes-ephemeral.yaml");
+pub(crate) const COMPOSE: &str = include_str!("../../../../examples/deploy/compose.yaml");
+pub(crate) const SYSTEMD: &str = include_str!("../../../../examples/deploy/store.service");
+
+fn of_kind_in(file: &str, kind: &str) -> Vec<Yaml> {
+    let manifests = YamlLoader::load_from_str(file).unwrap();
+    manifests.into_iter().filter(|manifest| manifest["kind"].as_str() == Some(kind)).collect()
+}
+
+pub(crate) fn text(yaml: &Yaml) -> String {
+    yaml.clone().into_string().unwrap_or_else(|| panic!("{yaml:?} is not a string"))
+}
+
+/// Returns the environment of a pod, including the `HTTP_PORT` that Kubernetes adds if a service is named
+/// `http`.
+pub(crate) fn environment_of_pods() -> Vec<(String, String)> {
+    environment_of(&of_kind_in(KUBERNETES, "StatefulSet")[0])
+}
+
+/// Like [`environment_of_pods`], for the pods without volumes.
+pub(crate) fn environment_of_ephemeral_pods() -> Vec<(String, String)> {
+    environment_of(&of_kind_in(EPHEMERAL, "Deployment")[0])
+}
+
+fn environment_of(workload: &Yaml) -> Vec<(String, String)> {
+    let container = &workload["spec"]["template"]["spec"]["containers"][0];
+    let variables = container["env"].as_vec().unwrap().iter();
+    let value = |variable: &Yaml| match variable["valueFrom"]["fieldRef"]["fieldPath"].as_str() {
+        Some("metadata.labels['topology.kubernetes.io/zone']") => "eu-west-1a".into(),
+        _ => text(&variable["value"]),
+    };
+    let variables = variables.map(|variable| (text(&variable["name"]), value(variable)));
+    variables.chain([("HTTP_PORT".into(), "tcp://10.96.0.7:80".into())]).collect()
+}
+
+#[test]
+fn the_service_reads_every_setting() {
+    for file in [KUBERNETES, EPHEMERAL, COMPOSE, SYSTEMD] {
+        let words = file.split(|c: char| !c.is_ascii_uppercase() && c != '_');
+        let settings: Vec<&str> = words.filter(|word| word.starts_with("DEVTS_")).collect();
+        assert!(settings.len() >= 4, "{settings:?}");
+        for setting in settings {
+            // A process rejects this value only if it reads the variable.
+            let read = devts::Process::from_vars([(setting, OsStr::from_bytes(b"\xff"))]);
+            assert_eq!(read.expect_err(setting).variable(), setting);
+        }
+    }
+}

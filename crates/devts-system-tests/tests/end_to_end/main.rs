@@ -1,0 +1,50 @@
+//! Runs the examples as real processes on smol and tokio in one cluster, with ordinary and hostile input.
+//!
+//! The examples belong to other packages. `cargo test --workspace --no-run` builds them.
+#![cfg(unix)]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
+
+#[cfg(target_os = "linux")]
+mod alerts;
+mod bank;
+mod browser;
+mod chaos;
+mod chat;
+#[cfg(target_os = "linux")]
+mod deploy;
+mod failover;
+mod flood;
+mod hostile;
+mod http;
+mod jobs;
+mod lost_update;
+#[cfg(target_os = "linux")]
+mod machines;
+mod member;
+mod membership;
+mod page;
+#[cfg(target_os = "linux")]
+mod partition;
+#[cfg(target_os = "linux")]
+mod pods;
+mod process;
+mod redb;
+mod register;
+mod replacement;
+mod rooms;
+#[cfg(target_os = "linux")]
+mod secured;
+#[cfg(target_os = "linux")]
+mod service;
+mod signals;
+#[cfg(target_os = "linux")]
+mod silent_log;
+mod sqlite;
+mod stats;
+#[cfg(target_os = "linux")]
+mod systemd;
+mod three;
+mod tutorial;
+mod upgrade;
+mod visitors;
+mod why;

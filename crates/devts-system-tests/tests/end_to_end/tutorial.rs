@@ -1,0 +1,42 @@
+//! Tests the tutorial's program: it matches the tutorial page, two processes share a score, and its
+//! simulation test passes.
+
+use crate::process::{Process, Runtime, free_port, program};
+use devts_harness::{Directory, wait_until};
+use std::process::Command;
+
+#[allow(dead_code, reason = "only its test runs here")]
+#[path = "../../../../examples/tutorial.rs"]
+mod program;
+
+#[test]
+fn code_in_the_tutorial_matches_the_example() {
+    let page = include_str!("../../../../docs/tutorial.md");
+    let program = include_str!("../../../../examples/tutorial.rs");
+    let program: Vec<&str> = program.lines().map(str::trim).collect();
+    let blocks = page.split("```rust").skip(1).filter_map(|rest| rest.split("```").next());
+    let lines: Vec<&str> = blocks.flat_map(|block| block.lines().skip(1)).map(str::trim).collect();
+    assert!(lines.len() > 60, "{lines:?}");
+    let missing: Vec<&&str> = lines.iter().filter(|line| !program.contains(line)).collect();
+    assert!(missing.is_empty(), "these lines of the tutorial are not in the example: {missing:?}");
+}
+
+#[test]
+fn two_processes_share_the_best_score() {
+    let directory = Directory::new("tutorial");
+    let seeds = [free_port(), free_port()].map(|port| format!("127.0.0.1:{port}"));
+    let start = |index: usize| {
+        let mut command = Command::new(program("tutorial"));
+        command
+            .env("DEVTS_SEEDS", seeds.join(","))
+            .env("DEVTS_BIND", &seeds[index])
+            .env("DEVTS_DATA", directory.path().join(index.to_string()));
+        let player = Process::run(Runtime::Tokio, command, "tutorial");
+        player.wait_out("best score");
+        player
+    };
+    let mut first = start(0);
+    let mut second = start(1);
+    wait_until("equal scores", || first.printed().last() == second.printed().last()).unwrap();
+    assert!(first.terminate().success() && second.terminate().success());
+}
