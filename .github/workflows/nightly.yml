@@ -28,7 +28,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - name: a thousand seeds of the store
-        run: DEVTS_SIM_RUNS=1000 cargo test --release --no-fail-fast -p devts-store --lib --test it -- --include-ignored
+        run: DEVTS_SIM_RUNS=1000 cargo test --release --no-fail-fast -p devts-store --lib --test quick --test it -- --include-ignored
   busy:
     runs-on: ubuntu-latest
     timeout-minutes: 180

@@ -1,4 +1,4 @@
-//! The integration tests of `devts-nodes` that are not in the quick tier, which is in `../quick`.
+//! The integration tests of `devts-nodes`, except for the quick tests in `../quick`.
 
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 

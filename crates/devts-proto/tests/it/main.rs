@@ -1,4 +1,4 @@
-//! The integration tests of `devts-proto` that are not in the quick tier, which is in `../quick`.
+//! The integration tests of `devts-proto`, except for the quick tests in `../quick`.
 
 #![allow(clippy::unwrap_used, reason = "a panic is the right way for a test to fail")]
 

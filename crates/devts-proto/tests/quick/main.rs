@@ -1,4 +1,4 @@
-//! The integration tests of `devts-proto` that are in the quick tier. The others are in `../it`.
+//! The quick tests of `devts-proto`. Its other integration tests are in `../it`.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
