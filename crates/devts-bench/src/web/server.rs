@@ -5,7 +5,6 @@ use crate::process::{start_child, three_ports};
 use devts_harness::{Child, free_port};
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, Pipeline};
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -21,13 +20,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the name and version of the installed server, or an error that explains how to install one.
 pub(super) fn version() -> Result<String> {
-    let output = Command::new(PROGRAM).arg("--version").output().map_err(|error| match error.kind() {
-        ErrorKind::NotFound => format!(
-            "cannot start {PROGRAM}, because it is not in PATH: install it, for example with `apt install \
-             {PROGRAM}`"
-        ),
-        _ => format!("cannot start {PROGRAM}: {error}"),
-    })?;
+    let output = devts_harness::run(Command::new(PROGRAM).arg("--version"))
+        .map_err(|error| format!("{error}. Install it, for example with `apt install {PROGRAM}`"))?;
     let text = String::from_utf8_lossy(&output.stdout);
     let version = text.split(' ').find_map(|word| word.strip_prefix("v="));
     Ok(format!("Redis {}", version.unwrap_or("of an unknown version")))

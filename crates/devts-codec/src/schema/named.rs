@@ -91,8 +91,8 @@ impl<'a, 't> Fields<'a, 't> {
         Some(name)
     }
 
-    /// Records the id of the current field. Returns `true` if its name is an alias of an earlier one.
-    fn is_alias(&mut self, part: Option<u64>) -> bool {
+    /// Records the id of the current field. If its name is an alias of an earlier one, skips it and returns `true`.
+    fn skip_if_alias(&mut self, part: Option<u64>) -> bool {
         let tree = &mut *self.tracer.tree;
         let is_alias = tree.is_by_name() && tree.set_part(self.node_id, self.next, part);
         if is_alias {
@@ -120,7 +120,7 @@ impl<'de> MapAccess<'de> for Fields<'_, '_> {
     ) -> Result<Option<S::Value>, SampleRejected> {
         let Some(name) = self.next_name() else { return Ok(None) };
         let (key, part) = part(seed, name)?;
-        if self.is_alias(part) { Err(SampleRejected::RECORDED) } else { Ok(Some(key)) }
+        if self.skip_if_alias(part) { Err(SampleRejected::RECORDED) } else { Ok(Some(key)) }
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, SampleRejected> {

@@ -43,7 +43,7 @@ pub struct Status {
     pub leases: Vec<LeaseInfo>,
     /// How many failures the store survives, as this node sees it. `None` if the node has not joined a store.
     pub availability: Option<Availability>,
-    /// The condition of the node's own replica. Every node since 0.1.3 reports it.
+    /// The condition of the node's own replica. `None` only from a node before 0.1.3.
     pub replica: Option<ReplicaStatus>,
 }
 

@@ -117,6 +117,7 @@ fn firing(alerts: &[String], faults: &[(&str, &str)]) -> Result<Vec<String>, Str
 }
 
 #[test]
+#[ignore = "needs promtool"]
 fn each_fault_has_an_alert_and_a_healthy_cluster_has_none() {
     let alerts = alerts();
     assert!(alerts.len() >= 24, "{alerts:?}");

@@ -80,6 +80,7 @@ fn start_proxy(directory: &Directory, port: u16, upstreams: [u16; 3]) -> Option<
 }
 
 #[test]
+#[ignore = "needs nginx"]
 fn proxy_overwrites_the_forwarding_headers_of_a_client() {
     let directory = Directory::new("rooms-headers");
     let backend = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
@@ -171,6 +172,7 @@ fn browser_receives_every_bid_once_and_in_order_through_kills_and_a_rolling_rest
 }
 
 #[test]
+#[ignore = "needs a browser"]
 fn room_closes_on_its_timer_and_the_live_page_shows_all_stores_on_a_phone() {
     let house = House::start("rooms-page");
     let Some(browser) = Browser::start() else { return };

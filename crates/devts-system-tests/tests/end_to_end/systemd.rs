@@ -42,6 +42,7 @@ fn the_unit_names_the_key_file() {
 /// A unit that is ordered after its own target creates a dependency cycle, which systemd breaks by dropping a
 /// unit.
 #[test]
+#[ignore = "needs systemd"]
 fn unit_and_its_dependents_have_no_ordering_cycle() {
     let machine = Directory::new("machine");
     let units = machine.path().join("etc/systemd/system");

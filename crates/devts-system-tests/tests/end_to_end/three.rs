@@ -49,6 +49,7 @@ impl Page {
 }
 
 #[test]
+#[ignore = "needs a browser"]
 fn survivors_take_over_from_a_killed_instance_which_then_catches_up() {
     let directory = Directory::new("three");
     let port = demo_ports();

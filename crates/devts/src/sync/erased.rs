@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll};
 
-/// A boxed future with all auto traits.
+/// A boxed future that is `Send`, `Sync`, `Unpin` and unwind safe.
 ///
 /// The body of an `async fn` is compiled in every crate that polls it, together with everything that it awaits.
 /// A function that returns this type is compiled only in its own crate, if it is not generic and is marked

@@ -3,10 +3,9 @@
 use crate::replica::{Load, Outcome};
 use crate::table::{Settings, Side};
 use devts::{Error, Result};
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
+use devts_harness::{Child, free_port};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 const REPLICAS: usize = 3;
@@ -27,8 +26,9 @@ impl Cluster {
             let directory = directory.join(format!("{side:?}-{index}"));
             let settings = Settings { side, directory, index, addresses: addresses.clone() };
             let mut command = Command::new(std::env::current_exe()?);
-            command.arg(serde_json::to_string(&settings)?).stdin(Stdio::piped()).stdout(Stdio::piped());
-            cluster.replicas.push(command.spawn()?);
+            command.arg(serde_json::to_string(&settings)?);
+            let name = format!("replica {index} of {side:?}");
+            cluster.replicas.push(Child::start_with_stderr(name, &mut command, Stdio::inherit())?);
         }
         cluster.run(Load { writers: 8, row_bytes: 1 })?;
         Ok(cluster)
@@ -37,14 +37,8 @@ impl Cluster {
     /// Runs a load in the leader's process.
     pub(crate) fn run(&mut self, load: Load) -> Result<Outcome> {
         std::thread::sleep(PAUSE);
-        for replica in &mut self.replicas {
-            let (input, output) =
-                replica.stdin.as_mut().zip(replica.stdout.as_mut()).expect("both are pipes");
-            writeln!(input, "{}", serde_json::to_string(&load)?)?;
-            let mut line = String::new();
-            if BufReader::new(output).read_line(&mut line)? == 0 {
-                return Err(Error::msg(format!("a replica of {:?} has exited", self.side)));
-            }
+        for replica in &self.replicas {
+            let line = replica.query(serde_json::to_string(&load)?)?;
             if let Some(outcome) = serde_json::from_str(&line)? {
                 return Ok(outcome);
             }
@@ -53,21 +47,7 @@ impl Cluster {
     }
 }
 
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for replica in &mut self.replicas {
-            _ = replica.kill().and_then(|()| replica.wait());
-        }
-    }
-}
-
 fn free_addresses() -> Result<Vec<[String; 2]>> {
-    let mut held = Vec::new(); // so that no port is returned twice
-    let mut next = || -> Result<String> {
-        let listener = TcpListener::bind("127.0.0.1:0")?;
-        let address = listener.local_addr()?.to_string();
-        held.push(listener);
-        Ok(address)
-    };
+    let next = || free_port().map(|port| format!("127.0.0.1:{port}"));
     (0..REPLICAS).map(|_| Ok([next()?, next()?])).collect()
 }

@@ -70,7 +70,7 @@ impl Deployment {
             .env("DEVTS_SEEDS", self.addresses.join(","))
             .env("DEVTS_EXPECT", INSTANCES.to_string())
             .env("DEVTS_BIND", &self.addresses[index])
-            .env("DEVTS_ZONE", format!("zone-{index}")) // 0.1.2 ignores it, and must still accept such a peer
+            .env("DEVTS_ZONE", format!("zone-{index}"))
             .env("DEVTS_KEYS", &self.keys)
             .env("DEVTS_DATA", self.data(index));
         let log = File::options().create(true).append(true).open(log)?;
