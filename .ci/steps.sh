@@ -26,12 +26,20 @@ timed() (
 )
 
 # Prints the commit that the working tree equals. Fails if it has changes.
-clean_commit() { [ -z "$(git status --porcelain)" ] && git rev-parse HEAD; }
+clean_commit() {
+  local changes
+  changes=$(git status --porcelain --untracked-files=normal) && [ -z "$changes" ] && git rev-parse HEAD
+}
 
-# From now on, skips the steps that have already passed on this commit.
+# Prints a checksum of what decides the outcome of a step besides the commit: the compiler and the tests' variables.
+settings() {
+  { rustc --version && env; } | grep -aE '^(rustc |DEVTS_|SQLITE_|RUSTFLAGS=|CI=)' | sort | cksum | cut -d' ' -f1
+}
+
+# From now on, skips the steps that have already passed on this commit with these settings.
 remember_steps() {
   if commit=$(clean_commit); then
-    passed=$target/passed/$commit
+    passed=$target/passed/$commit-$(settings)
     mkdir -p "$passed"
   else
     echo "The working tree has uncommitted changes, so all steps run, and none is remembered."
