@@ -14,6 +14,8 @@ use std::time::Duration;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A running process. Dropping it kills and reaps the process, and prints its output if the thread is panicking.
+///
+/// The children of the process are not killed, so a shell that wraps a program must `exec` it.
 #[derive(Debug)]
 pub struct Child {
     name: String,

@@ -34,8 +34,8 @@ pub fn run_with(command: &mut Command, input: &[u8], timeout: Duration) -> Resul
     thread::spawn(move || stdin.write_all(&input));
 
     let is_drained = || stdout.reader.is_finished() && stderr.reader.is_finished();
-    let exit =
-        wait_within(timeout, &format!("{name} to exit"), || child.exit_status().filter(|_| is_drained()));
+    let what = format!("{name} to exit, and its children to close its output");
+    let exit = wait_within(timeout, &what, || child.exit_status().filter(|_| is_drained()));
     let stdout = stdout.take();
     let stderr = stderr.take();
     match exit {
@@ -93,5 +93,12 @@ mod tests {
     fn process_that_hangs_times_out() {
         let error = run_with(Command::new("sleep").arg("600"), b"", Duration::from_millis(20)).unwrap_err();
         assert!(error.to_string().contains(r#"waiting for "sleep" ["600"] to exit"#), "{error}");
+    }
+
+    #[test]
+    fn grandchild_that_holds_the_pipes_is_named_as_a_cause() {
+        let script = "sleep 5 &";
+        let error = run_with(Command::new("sh").args(["-c", script]), b"", Duration::from_millis(20));
+        assert!(error.unwrap_err().to_string().contains("its children to close its output"));
     }
 }

@@ -46,6 +46,8 @@ impl Response {
             return Ok(());
         } else if self.header("transfer-encoding") == Some("chunked") {
             while read_chunk(stream, &mut body)? > 0 {}
+            // Skips the trailers.
+            while !read_line(stream)?.is_empty() {}
         } else if let Some(length) = self.header("content-length") {
             append(stream, length.parse().map_err(|_| invalid("content length", length))?, &mut body)?;
         } else {
@@ -61,7 +63,9 @@ fn read_chunk(stream: &mut impl BufRead, body: &mut Vec<u8>) -> io::Result<u64> 
     let line = read_line(stream)?;
     let length = u64::from_str_radix(&line, 16).map_err(|_| invalid("chunk length", &line))?;
     append(stream, length, body)?;
-    read_line(stream)?;
+    if length > 0 && !read_line(stream)?.is_empty() {
+        return Err(invalid("chunk length", &line));
+    }
     Ok(length)
 }
 
@@ -110,6 +114,21 @@ mod tests {
                 (404, Some("id=7"), "tea")
             );
         }
+    }
+
+    #[test]
+    fn trailers_are_not_mistaken_for_the_next_response() {
+        let text = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n3\r\ntea\r\n0\r\nsum: 7\r\n\r\nnext";
+        let mut stream = text.as_bytes();
+        let mut response = Response::read_head(&mut stream).unwrap();
+        response.read_body(&mut stream).unwrap();
+        assert_eq!((response.body.as_str(), stream), ("tea", &b"next"[..]));
+    }
+
+    #[test]
+    fn chunk_that_exceeds_its_length_is_an_error() {
+        let text = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n3\r\nteacup\r\n0\r\n\r\n";
+        assert!(parse(text).is_err());
     }
 
     #[test]
