@@ -108,7 +108,7 @@ async fn give(runtime: Arc<dyn Runtime>, size: usize) -> Result {
         node.with(|_, _| ()).await?;
         runtime.sleep(TICK).await;
     }
-    say(format_args!("donor: a state of {size} MiB, {} peak memory", peak()));
+    say(format_args!("donor: a state of {size} MiB, {}", memory()));
     if joiner.wait()?.success() {
         Ok(())
     } else {
@@ -131,17 +131,21 @@ async fn join(runtime: Arc<dyn Runtime>, seed: &str) -> Result {
         node.with(|store, _| (store.state.value.len(), store.state.last, store.wrong)).await?;
     let took = restored - start;
     let speed = size as f64 / 1e6 / took.as_secs_f64();
-    say(format_args!("joiner: {} MiB in {took:.2?}, {speed:.0} MB/s, {} peak memory", size / MIB, peak()));
+    say(format_args!("joiner: {} MiB in {took:.2?}, {speed:.0} MB/s, {}", size / MIB, memory()));
     say(format_args!("{} events since then, {wrong} lost or duplicated", last - first));
     node.stop().await?;
     if wrong == 0 && last > first { Ok(()) } else { Err(Error::msg("events are missing")) }
 }
 
-/// Returns the peak memory usage of this process, if the kernel reports it.
-fn peak() -> String {
+/// Describes the peak memory usage of this process, and how much of it is mapped from the binary and libraries.
+fn memory() -> String {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let kib = status
-        .lines()
-        .find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse::<usize>().ok());
-    kib.map_or("an unknown size".into(), |kib| format!("{} MiB", kib >> 10))
+    let mib = |field: &str| {
+        let kib = status.lines().find_map(|line| line.strip_prefix(field)?.trim().strip_suffix(" kB"))?;
+        Some(kib.parse::<usize>().ok()? >> 10)
+    };
+    match mib("VmHWM:").zip(mib("RssFile:")) {
+        Some((peak, code)) => format!("{peak} MiB peak memory, including {code} MiB of code"),
+        None => "unknown peak memory".into(),
+    }
 }
