@@ -43,9 +43,17 @@ pub struct Store<M: Machine = ()> {
 }
 
 /// A [`Server`]. Behind a trait object, the code that drops it is compiled in this crate, and not in each program.
-trait OwnedServer: BorrowMut<Server> + fmt::Debug + Send {}
+trait OwnedServer: BorrowMut<Server> + Send {}
 
 impl OwnedServer for Server {}
+
+// As a supertrait, `Debug` would be compiled for all parts of a server, although few programs print a `Store`.
+impl fmt::Debug for dyn OwnedServer {
+    #[inline]
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Server::fmt(self.borrow(), f)
+    }
+}
 
 #[inline(never)]
 fn new_server(directory: PathBuf, disk: Arc<dyn Disk>, machine_type: MachineType) -> Box<dyn OwnedServer> {
