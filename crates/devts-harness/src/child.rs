@@ -13,7 +13,8 @@ use std::time::Duration;
 /// How long to wait for the last output of a child that has exited. Its own children may keep the pipes open.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A running process. Dropping it kills and reaps the process, and prints its output if the thread is panicking.
+/// A running process. Dropping it kills and reaps the process, and prints its output if the thread is
+/// panicking.
 ///
 /// The children of the process are not killed, so a shell that wraps a program must `exec` it.
 #[derive(Debug)]

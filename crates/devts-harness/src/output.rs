@@ -11,8 +11,8 @@ pub(crate) const TAIL: usize = 50;
 
 /// Stdout or stderr of a [`Child`].
 ///
-/// There are two ways to read it. [`lines`](Self::lines) and the `wait_` methods search all unconsumed lines, so
-/// the order of the calls does not matter. [`next_line`](Self::next_line), [`skip_to`](Self::skip_to) and
+/// There are two ways to read it. [`lines`](Self::lines) and the `wait_` methods search all unconsumed lines,
+/// so the order of the calls does not matter. [`next_line`](Self::next_line), [`skip_to`](Self::skip_to) and
 /// [`rest`](Self::rest) consume lines in order, which also frees their memory.
 ///
 /// A wait fails after the child's timeout, or as soon as the stream is closed without the expected line.

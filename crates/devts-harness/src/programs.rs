@@ -14,8 +14,8 @@ const ADVICE: &str = "run `cargo test --workspace --no-run` first, with the prof
 ///
 /// # Errors
 ///
-/// Fails if the example is not built. If cargo has started the running program, it also fails if a source file
-/// of the example has changed since its build.
+/// Fails if the example is not built. If cargo has started the running program, it also fails if a source
+/// file of the example has changed since its build.
 pub fn example(name: &str) -> Result<PathBuf> {
     find(&Path::new("examples").join(name))
 }

@@ -12,8 +12,8 @@ use std::time::Duration;
 ///
 /// # Errors
 ///
-/// Fails if the process cannot start, or if it has to be killed after [`TIMEOUT`]. An unsuccessful exit status
-/// is not an error.
+/// Fails if the process cannot start, or if it has to be killed after [`TIMEOUT`]. An unsuccessful exit
+/// status is not an error.
 pub fn run(command: &mut Command) -> Result<Output> {
     run_with(command, b"", TIMEOUT)
 }

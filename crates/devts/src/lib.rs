@@ -333,7 +333,8 @@ pub mod settings {
 pub use compat::*;
 
 /// Support for the code that the macros generate, and for `devts-store` and `devts-nodes`. Not part of the
-/// public API. Those two always have the version of this crate, through exact dependencies on `devts-codec`.
+/// public API. Exact version requirements on `devts-codec` and `devts-store` keep both crates at the version
+/// of this one.
 #[doc(hidden)]
 pub mod __private {
     pub use crate::api::precompiled::{AnyContext, Precompiled, UntypedContext};

@@ -1,4 +1,5 @@
-//! Checks that the comparison of the demonstration can fail. `crates/devts-system-tests` runs the demonstration.
+//! Checks that the comparison of the demonstration can fail. `crates/devts-system-tests` runs the
+//! demonstration.
 
 #[path = "../src/comparison.rs"]
 mod comparison;

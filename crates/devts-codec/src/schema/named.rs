@@ -63,7 +63,8 @@ impl<'a, 't> Fields<'a, 't> {
         if self.record_outcome(result.as_ref().err()) { Err(SampleRejected::RECORDED) } else { result }
     }
 
-    /// Records what the visitor's result says about the fields. Returns `true` if the pass fails because of that.
+    /// Records a missing or duplicate field that the visitor has reported. Returns `true` if the pass must
+    /// fail with an error that is already recorded, instead of returning the visitor's result.
     fn record_outcome(&mut self, error: Option<&SampleRejected>) -> bool {
         let tree = &mut *self.tracer.tree;
         if let Selection::Required = self.selection {
@@ -91,7 +92,8 @@ impl<'a, 't> Fields<'a, 't> {
         Some(name)
     }
 
-    /// Records the id of the current field. If its name is an alias of an earlier one, skips it and returns `true`.
+    /// Records the id of the current field. If its name is an alias of an earlier one, skips it and returns
+    /// `true`.
     fn skip_if_alias(&mut self, part: Option<u64>) -> bool {
         let tree = &mut *self.tracer.tree;
         let is_alias = tree.is_by_name() && tree.set_part(self.node_id, self.next, part);

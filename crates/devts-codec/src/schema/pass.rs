@@ -8,8 +8,8 @@
 //! Where a type contains itself, the inner values are not recorded again (`node_id` is `None`), and are kept
 //! as small as possible.
 //!
-//! Whatever is generic over a visitor or a seed is compiled again for each traced type and each of its fields.
-//! Such functions here, in `de` and in `named` therefore leave all bookkeeping to functions that are not generic.
+//! A function that is generic over a visitor or a seed is monomorphised for each traced type and each of its
+//! fields. This module, `de` and `named` therefore keep their bookkeeping in non-generic functions.
 
 use super::de::TracingDeserializer;
 use super::tree::{Id, Kind, MAX_DEPTH, MAX_FULL_ATTEMPTS, MAX_NODES, ROOT, Tree};
@@ -192,7 +192,8 @@ impl<'t> Tracer<'t> {
         (if self.named { Kind::Named } else { Kind::Struct }, fields)
     }
 
-    /// Enters an enum inside a recursive type, and returns the variant to try. Fails if the enum encloses itself.
+    /// Enters an enum inside a recursive type, and returns the variant to try. Fails if the enum encloses
+    /// itself.
     pub(super) fn enter_small_enum(
         &mut self,
         name: &'static str,
@@ -205,7 +206,7 @@ impl<'t> Tracer<'t> {
         Ok(self.choices.get(name).copied().unwrap_or(0))
     }
 
-    /// Leaves such an enum. If its variant has failed, the next pass tries another one.
+    /// Leaves an enum inside a recursive type. If its variant has failed, the next pass tries another one.
     pub(super) fn leave_small_enum(&mut self, error: Option<&mut SampleRejected>) {
         if let Some(error) = error.filter(|error| !error.recorded) {
             *error = self.choose_next();
@@ -252,7 +253,7 @@ impl<'t> Tracer<'t> {
 
 /// A tree node whose value is being deserialized.
 struct EnteredNode {
-    /// The node and its type name, unless it is not recorded.
+    /// The node and its type name, or `None` for a value that is not recorded.
     node: Option<(Id, &'static str)>,
     /// The node that was the innermost one before.
     outer: (Id, &'static str),

@@ -4,7 +4,8 @@ use super::{Connection, Response};
 use crate::Result;
 use std::fmt::Display;
 
-/// An HTTP request. Unless they are set, `host` is `localhost` and `content-length` is the length of the body.
+/// An HTTP request. Unless they are set, `host` is `localhost` and `content-length` is the length of the
+/// body.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Request {

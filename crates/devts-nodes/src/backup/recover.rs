@@ -143,7 +143,8 @@ impl Backups {
                 let why = format!("`{kind}` has no leader, but all its voters are running: see their logs");
                 return Err(BackupError::Refused { why });
             }
-            // A recovery replaces the files of every node, and these may be the only copy of acknowledged writes.
+            // A recovery replaces the files of every node, and these may be the only copy of acknowledged
+            // writes.
             let recovered = plan.source.survey.backup.unwrap_or(plan.source.survey.last.index);
             if let Some(node) = plan.nodes.iter().find(|node| node.survey.files_ahead > Some(recovered)) {
                 let why = format!(

@@ -135,7 +135,8 @@ impl Backups {
                     why: "the backup has no data of the selected kind".into(),
                 });
             }
-            // Streams work as soon as the new instances run, and their first message must not block the restore.
+            // Streams work as soon as the new instances run, and their first message must not block the
+            // restore.
             let streams_kind = <Store<History> as Node>::kind();
             let overwrites = |kind: &str| overwrite || kind == streams_kind;
             for (kind, _) in selected.iter().filter(|(_, section)| section.is_store()) {

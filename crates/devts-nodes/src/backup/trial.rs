@@ -5,7 +5,7 @@ use devts_store::internal::{Survey, Trial};
 /// The surveys of a busy store differ by some entries, because they are not taken at the same instant.
 const MAX_LAG: u64 = 10_000;
 
-/// Returns the index of the node among the surveys, unless there are no surveys.
+/// Returns the index of the node among the surveys, or `None` if there are none.
 ///
 /// A complete trial costs a follower its state. So it needs a restore that `may_proceed` afterwards, and a
 /// leader and a quorum that are intact without that follower.

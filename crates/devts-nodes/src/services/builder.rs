@@ -220,9 +220,10 @@ impl ServicesBuilder {
             let mut kv = Kv::new(settings.kv.clone());
             sessions.install(&mut kv, None);
 
-            // The order must never change, because all instances must found a cluster with the same kind of node.
-            // The `Kv` is first so that a service which already runs one can move here in a rolling upgrade. The
-            // store is last so that it stops first: work under its leases can use the other two until it ends.
+            // The order must never change, because all instances must found a cluster with the same kind of
+            // node. The `Kv` is first so that a service which already runs one can move here in a rolling
+            // upgrade. The store is last so that it stops first: work under its leases can use the other two
+            // until it ends.
             let kv = settings.join(process, kv).data(kv_directory);
             let kv = first_node.into_iter().fold(kv, |kv, option| option(kv)).await?;
             record_policy(&kv, sessions);

@@ -212,7 +212,8 @@ impl Services {
         config: KvConfig,
     ) -> ErasedFuture<'a, devts::Result<KvHandle>> {
         ErasedFuture::new(async move {
-            // One path component with a prefix, so that even the name `..` cannot reach another node's directory.
+            // One path component with a prefix, so that even the name `..` cannot reach another node's
+            // directory.
             let directory = process.path(format!("{KV_DIRECTORY}#{name}"))?;
             Ok(self.settings.join(process, Kv::new(config)).name(name).data(directory).await?.into())
         })

@@ -294,8 +294,8 @@ impl Streams {
     #[inline(never)]
     fn submit(&self, append: Command) -> ErasedFuture<'_, Result<Cursor, StreamError>> {
         ErasedFuture::new(async move {
-            // The id is taken first. If the store is replaced in between, the cursor is then outdated rather than
-            // wrong.
+            // The id is taken first. If the store is replaced in between, the cursor is then outdated rather
+            // than wrong.
             let store = match self.mirror.position() {
                 Some(position) => position.store,
                 None => self.store.id().await?,

@@ -1,7 +1,7 @@
 //! Checks the peak memory of the donor and the joiner during a large state transfer.
 
-/// The memory in MiB that a process may use in addition to the state, for event histories and buffers. Code is
-/// not counted, because its size depends on the other rigs in the binary.
+/// The memory in MiB that a process may use in addition to the state, for event histories and buffers. Code
+/// is not counted, because its size depends on the other rigs in the binary.
 const OVERHEAD: usize = 33;
 
 #[test]

@@ -42,12 +42,14 @@ pub struct Store<M: Machine = ()> {
     machine: PhantomData<fn() -> M>,
 }
 
-/// A [`Server`]. Behind a trait object, the code that drops it is compiled in this crate, and not in each program.
+/// A type-erased [`Server`]. Its large drop glue is reached through the vtable, so it is compiled in this
+/// crate instead of in each program.
 trait OwnedServer: BorrowMut<Server> + Send {}
 
 impl OwnedServer for Server {}
 
-// As a supertrait, `Debug` would be compiled for all parts of a server, although few programs print a `Store`.
+// As a supertrait, `Debug` would be compiled for all parts of a server, although few programs print a
+// `Store`.
 impl fmt::Debug for dyn OwnedServer {
     #[inline]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -131,7 +131,8 @@ impl Client {
         }
     }
 
-    /// Waits until this node has applied the entry at `index`. It may return earlier, so the caller checks again.
+    /// Waits until this node has applied the entry at `index`. It may return earlier, so the caller checks
+    /// again.
     #[inline(never)]
     fn wait_until_applied(&self, index: u64, deadline: Duration) -> ErasedFuture<'_, Result<(), StoreError>> {
         ErasedFuture::new(async move {

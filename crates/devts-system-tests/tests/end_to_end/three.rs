@@ -141,8 +141,8 @@ impl WebSocket {
     }
 }
 
-/// Sends a request as a proxy would, with the upstream address in `Host`. Returns the head of the response, and
-/// the connection on which it arrived.
+/// Sends a request as a proxy would, with the upstream address in `Host`. Returns the head of the response,
+/// and the connection on which it arrived.
 fn open(port: u16, origin: &str, request: Request) -> (Response, Connection) {
     let mut connection = wait_for("the service to listen", || Connection::open(port).ok()).unwrap();
     let request = request.header("host", format!("localhost:{port}")).header("origin", origin);

@@ -1,8 +1,8 @@
 //! Handlers that a library compiles once, although its node type is generic.
 //!
 //! `#[devts::node]` on a generic type makes every handler generic, so each program compiles the codecs of all
-//! its events again. The handlers here take a state `S` and a context `C` that do not depend on the node type.
-//! Only the loop that calls them is compiled for each node type.
+//! its events again. The handlers here take a state `S` and a context `C` that do not depend on the node
+//! type. Only the loop that calls them is compiled for each node type.
 
 use crate::api::channel::{Channel, ChannelError};
 use crate::api::context::Context;
@@ -50,7 +50,7 @@ impl fmt::Debug for UntypedContext<'_> {
     }
 }
 
-/// A [`Context`], or a trait object that stands for one.
+/// A [`Context`], or a trait object that erases its node type.
 pub trait AnyContext {
     /// Returns the part of the context that does not depend on the node type.
     fn untyped(&mut self) -> UntypedContext<'_>;
@@ -67,7 +67,7 @@ impl<N> AnyContext for Context<N> {
 /// `None` if the turn has no more events.
 type Step<S, C> = Box<dyn Fn(&mut S, &mut C) -> Option<Result<(), Failure>> + Send + Sync>;
 
-/// Returns the arguments of the handlers, given those of the node.
+/// Projects the node and its context to the state and the context that the handlers take.
 type Split<N, S, C> = for<'a> fn(&'a mut N, &'a mut Context<N>) -> (&'a mut S, &'a mut C);
 
 /// A table of synchronous handlers, which any node that contains an `S` can register.

@@ -101,7 +101,7 @@ impl Turn {
         true
     }
 
-    /// Reads the next event, which may be that of the next call of the batch.
+    /// Reads the next event. Advances to the next call of the batch when the current input is exhausted.
     #[inline]
     pub(crate) fn next<T>(
         &mut self,
@@ -117,7 +117,7 @@ impl Turn {
         }
     }
 
-    /// Takes the duty to reply to the current request away from this turn.
+    /// Moves the replier of the current request into a [`Reply`], which can respond after the turn.
     pub(crate) fn defer<R: Serialize>(&mut self) -> (Reply<R>, Deferred<R>) {
         let replier = self.replier.take();
         if let Some(replier) = &replier {

@@ -103,7 +103,7 @@ impl Process {
         served.and(self.stop().await)
     }
 
-    /// Completes when a node has stopped, or when the server has had its time to drain.
+    /// Completes when a node has stopped, or when the server's time to drain has expired after a stop signal.
     #[inline(never)]
     fn until_stop_is_due<'a>(&'a self, first: &'a Core) -> ErasedFuture<'a, ()> {
         ErasedFuture::new(async move {

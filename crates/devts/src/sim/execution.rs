@@ -58,7 +58,8 @@ pub(crate) struct RunResult {
     pub(crate) trace: Trace,
 }
 
-/// Calls [`execute`] with one scenario. The code that repeats and examines runs needs no node type this way.
+/// Calls [`execute`] with one scenario. It erases the node type, so that the code that repeats and examines
+/// runs is not generic.
 pub(crate) type Execute<'a> = dyn Fn(&RunConfig) -> RunResult + Sync + 'a;
 
 /// Runs the scenario once in a fresh world.

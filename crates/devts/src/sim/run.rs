@@ -142,7 +142,7 @@ impl RunData {
         lock(&self.tasks).running.values().map(|(name, _)| name.clone()).collect()
     }
 
-    /// Registers a task of the workload, which has no work yet, and returns it with its number.
+    /// Registers an empty task of the workload, and returns it with its number. The caller sets its future.
     fn add_task(&self) -> (usize, WorkloadTask) {
         let part = WorkloadTask::default();
         let mut tasks = lock(&self.tasks);

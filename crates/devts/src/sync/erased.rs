@@ -7,12 +7,12 @@ use std::task::{Context, Poll};
 
 /// A boxed future that is `Send`, `Sync`, `Unpin` and unwind safe.
 ///
-/// The body of an `async fn` is compiled in every crate that polls it, together with everything that it awaits.
-/// A function that returns this type is compiled only in its own crate, if it is not generic and is marked
-/// `#[inline(never)]`.
+/// The body of an `async fn` is compiled in every crate that polls it, together with everything that it
+/// awaits. A function that returns this type is compiled only in its own crate, if it is not generic and is
+/// marked `#[inline(never)]`.
 ///
-/// Awaiting a plain `Pin<Box<dyn Future + Send>>` would make the future of a public function `!Sync`. The mutex
-/// prevents that, and is never locked.
+/// Awaiting a plain `Pin<Box<dyn Future + Send>>` would make the future of a public function `!Sync`. The
+/// mutex prevents that, and is never locked.
 pub struct ErasedFuture<'a, T>(Mutex<Pin<Box<dyn Future<Output = T> + Send + 'a>>>);
 
 impl<'a, T> ErasedFuture<'a, T> {

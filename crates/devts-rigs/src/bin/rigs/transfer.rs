@@ -137,7 +137,8 @@ async fn join(runtime: Arc<dyn Runtime>, seed: &str) -> Result {
     if wrong == 0 && last > first { Ok(()) } else { Err(Error::msg("events are missing")) }
 }
 
-/// Describes the peak memory usage of this process, and how much of it is mapped from the binary and libraries.
+/// Describes the peak memory usage of this process, and how much of it is mapped from the binary and
+/// libraries.
 fn memory() -> String {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mib = |field: &str| {

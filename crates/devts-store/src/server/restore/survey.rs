@@ -48,8 +48,8 @@ pub struct Survey {
     pub progress: Option<u64>,
     /// How many bytes of that state the node has received, or later installed, and how many there are.
     pub transfer: Option<(u64, Option<u64>)>,
-    /// Always `true`. A restore that 0.1.3 coordinates gives a [`Trial`](crate::disk_machine::engine::Trial) only
-    /// to a node that says so.
+    /// Always `true`. A restore that 0.1.3 coordinates gives a [`Trial`](crate::disk_machine::engine::Trial)
+    /// only to a node that sets this field.
     pub knows_trials: bool,
     pub is_superseded: bool,
     /// See [`Reinstate`](crate::server::second_store::Reinstate).
