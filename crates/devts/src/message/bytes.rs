@@ -98,23 +98,15 @@ thread_local! {
 
 /// Runs `decode`, letting large [`Bytes`] in the result share the memory of `source`.
 pub(crate) fn with_shared_source<T>(source: &bytes::Bytes, decode: impl FnOnce() -> T) -> T {
-    let _restore = RestoreSource::replace_with(source);
+    /// Restores the previous source on drop, even if `decode` panics.
+    struct RestoreSource(bytes::Bytes);
+    impl Drop for RestoreSource {
+        fn drop(&mut self) {
+            SOURCE.set(std::mem::take(&mut self.0));
+        }
+    }
+    let _restore = RestoreSource(SOURCE.replace(source.clone()));
     decode()
-}
-
-/// Restores the previous source on drop, even if decoding panics.
-struct RestoreSource(bytes::Bytes);
-
-impl RestoreSource {
-    fn replace_with(source: &bytes::Bytes) -> RestoreSource {
-        RestoreSource(SOURCE.replace(source.clone()))
-    }
-}
-
-impl Drop for RestoreSource {
-    fn drop(&mut self) {
-        SOURCE.set(std::mem::take(&mut self.0));
-    }
 }
 
 /// Returns a zero-copy slice for `bytes`, if they lie within the buffer being decoded and cover at least half
