@@ -63,15 +63,16 @@ where
     T: Send + 'static,
     W: FnOnce() -> T + Send + 'static,
 {
-    on_disk_boxed(runtime, Box::new(work))
+    let (tx, rx) = oneshot::oneshot();
+    run_disk_job(runtime, Box::new(move || tx.send(work())), rx)
 }
 
-/// With a boxed closure, this future is compiled once per type of result instead of once per caller.
-async fn on_disk_boxed<T: Send + 'static>(
+/// With a boxed job, this future is compiled once per type of result instead of once per caller.
+async fn run_disk_job<T>(
     runtime: Arc<dyn Runtime>,
-    work: Box<dyn FnOnce() -> T + Send>,
+    job: Box<dyn FnOnce() + Send>,
+    rx: oneshot::Receiver<T>,
 ) -> T {
-    let (tx, rx) = oneshot::oneshot();
-    runtime.blocking_disk(Box::new(move || tx.send(work()))).await;
+    runtime.blocking_disk(job).await;
     rx.await.expect("the disk task panicked or was dropped")
 }
