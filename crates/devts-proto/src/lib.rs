@@ -67,6 +67,7 @@ pub mod member;
 pub mod overlay;
 pub mod rng;
 pub mod session;
+pub mod sorted;
 pub mod table;
 pub mod time;
 pub mod wire;

@@ -2,7 +2,8 @@
 
 use crate::id::NodeId;
 use crate::rng::Rng;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use crate::sorted::{SortedMap, SortedSet};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 /// Returns a shortest path from `from` to `to` of at most `max_len` nodes, including both ends.
@@ -11,13 +12,13 @@ use alloc::vec::Vec;
 /// the choice among equally short paths.
 pub fn shortest_path(
     members: impl IntoIterator<Item = NodeId>,
-    neighbours: impl Fn(NodeId, &BTreeSet<NodeId>) -> Vec<NodeId>,
+    neighbours: impl Fn(NodeId, &SortedSet<NodeId>) -> Vec<NodeId>,
     (from, to): (NodeId, NodeId),
     max_len: usize,
     turn: u64,
 ) -> Option<Vec<NodeId>> {
-    let mut unvisited: BTreeSet<NodeId> = members.into_iter().filter(|node| *node != from).collect();
-    let mut previous = BTreeMap::new();
+    let mut unvisited: SortedSet<NodeId> = members.into_iter().filter(|node| *node != from).collect();
+    let mut previous = SortedMap::new();
     let mut queue = VecDeque::from([(from, 1)]);
     while let Some((node, len)) = queue.pop_front().filter(|(_, len)| *len < max_len) {
         let mut next = neighbours(node, &unvisited);
@@ -53,8 +54,8 @@ mod tests {
 
     /// A reference implementation, which computes the path length by growing the reachable set one hop at a
     /// time.
-    fn shortest_len(count: u64, cut: &BTreeSet<(u64, u64)>, from: u64, to: u64) -> Option<usize> {
-        let mut reached = BTreeSet::from([from]);
+    fn shortest_len(count: u64, cut: &SortedSet<(u64, u64)>, from: u64, to: u64) -> Option<usize> {
+        let mut reached = SortedSet::from([from]);
         for length in 1..=count as usize {
             if reached.contains(&to) {
                 return Some(length);
@@ -69,14 +70,16 @@ mod tests {
         (a.min(b), a.max(b))
     }
 
-    fn neighbours(has: impl Fn(NodeId, NodeId) -> bool) -> impl Fn(NodeId, &BTreeSet<NodeId>) -> Vec<NodeId> {
+    fn neighbours(
+        has: impl Fn(NodeId, NodeId) -> bool,
+    ) -> impl Fn(NodeId, &SortedSet<NodeId>) -> Vec<NodeId> {
         move |node, left| left.iter().copied().filter(|other| has(node, *other)).collect()
     }
 
     #[test]
     fn tie_break_seed_varies_the_chosen_path() {
         let direct = |a, b| (a, b) != (id(0), id(9));
-        let turns: BTreeSet<Vec<NodeId>> = (0..50)
+        let turns: SortedSet<Vec<NodeId>> = (0..50)
             .filter_map(|turn| shortest_path((0..10).map(id), neighbours(direct), (id(0), id(9)), 3, turn))
             .collect();
         assert_eq!(turns.len(), 8, "each of the eight other nodes is used as a relay");
@@ -90,7 +93,7 @@ mod tests {
             max_len in 2usize..17,
             turn in any::<u64>(),
         ) {
-            let cut: BTreeSet<_> = cut.into_iter().map(|(a, b)| pair(a, b)).collect();
+            let cut: SortedSet<_> = cut.into_iter().map(|(a, b)| pair(a, b)).collect();
             let has = |a: NodeId, b: NodeId| !cut.contains(&pair(a.get() - 1, b.get() - 1));
             let found = shortest_path((0..count).map(id), neighbours(has), (id(0), id(count - 1)), max_len, turn);
             let expected = shortest_len(count, &cut, 0, count - 1).filter(|length| *length <= max_len);

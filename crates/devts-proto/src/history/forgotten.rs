@@ -4,14 +4,14 @@
 //! Such a process may still return, and a node that was offline may have missed some of its events.
 
 use crate::id::Life;
-use alloc::collections::BTreeMap;
+use crate::sorted::SortedMap;
 use alloc::vec::Vec;
 
 /// The final positions of forgotten processes, in the order in which they were forgotten.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Forgotten {
     /// The insertion index and last sequence number of each process.
-    lives: BTreeMap<Life, (u64, u64)>,
+    lives: SortedMap<Life, (u64, u64)>,
     /// The most recent insertion index.
     count: u64,
 }

@@ -17,9 +17,9 @@ pub use tally::{Rule, Tally, Thresholds};
 
 use crate::claim::Claim;
 use crate::id::{Life, NodeId};
+use crate::sorted::SortedSet;
 use crate::table::Table;
 use crate::time::Instant;
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -103,9 +103,9 @@ pub struct Members {
     /// The largest size that the view has had.
     peak_size: usize,
     /// The nodes that keep data on disk, possibly including this node.
-    persistent_nodes: BTreeSet<NodeId>,
+    persistent_nodes: SortedSet<NodeId>,
     /// The processes of those nodes that are starting or stopping.
-    unavailable: BTreeSet<Life>,
+    unavailable: SortedSet<Life>,
 }
 
 impl Members {
@@ -125,8 +125,8 @@ impl Members {
             version: 0,
             max,
             peak_size: 1,
-            persistent_nodes: BTreeSet::new(),
-            unavailable: BTreeSet::new(),
+            persistent_nodes: SortedSet::new(),
+            unavailable: SortedSet::new(),
         }
     }
 
@@ -213,7 +213,7 @@ impl Members {
     }
 
     /// Returns the members that `node` observes.
-    pub fn subjects(&self, node: NodeId) -> BTreeSet<NodeId> {
+    pub fn subjects(&self, node: NodeId) -> SortedSet<NodeId> {
         self.rings.subjects(node)
     }
 

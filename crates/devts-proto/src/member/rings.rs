@@ -5,7 +5,7 @@
 //! be counted as votes.
 
 use crate::id::NodeId;
-use alloc::collections::BTreeSet;
+use crate::sorted::SortedSet;
 use alloc::vec::Vec;
 
 /// The number of observers per member, if the cluster is large enough. A majority of 8 is 5, so three
@@ -18,7 +18,7 @@ pub struct Rings {
     /// Each ring is sorted by hash.
     rings: [Vec<(u64, NodeId)>; OBSERVERS],
     /// Guests are on no ring, so they are observed but do not observe.
-    guests: BTreeSet<NodeId>,
+    guests: SortedSet<NodeId>,
     changes: u64,
 }
 
@@ -94,9 +94,9 @@ impl Rings {
     }
 
     /// Returns the members that `node` observes.
-    pub fn subjects(&self, node: NodeId) -> BTreeSet<NodeId> {
+    pub fn subjects(&self, node: NodeId) -> SortedSet<NodeId> {
         let observes = |subject: &NodeId| self.observers(*subject, |_| false).contains(&node);
-        let mut subjects: BTreeSet<NodeId> = self.guests.iter().copied().filter(observes).collect();
+        let mut subjects: SortedSet<NodeId> = self.guests.iter().copied().filter(observes).collect();
         for (number, ring) in self.rings.iter().enumerate() {
             let at = ring.partition_point(|known| *known <= (place(number, node), node));
             // A node is only skipped if it already observes the subject on another ring. Every subject is
@@ -202,7 +202,7 @@ mod tests {
             let rings = rings(1..=count);
             for one in 1..=count {
                 let observes = |other: &u64| rings.observers(node(*other), |_| false).contains(&node(one));
-                let expected: BTreeSet<_> = (1..=count).filter(observes).map(node).collect();
+                let expected: SortedSet<_> = (1..=count).filter(observes).map(node).collect();
                 assert_eq!(rings.subjects(node(one)), expected);
             }
         }

@@ -5,7 +5,8 @@ use super::message::{put_snapshot_chunk, put_snapshot_header};
 use super::receive::SessionError;
 use crate::claim::Vector;
 use crate::codec::CodecError;
-use alloc::collections::{BTreeSet, VecDeque};
+use crate::sorted::SortedSet;
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -36,10 +37,10 @@ struct IncomingSnapshot {
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
     /// This node's unanswered snapshot requests.
-    local_requests: BTreeSet<u64>,
+    local_requests: SortedSet<u64>,
     receiving: Option<IncomingSnapshot>,
     /// The peer's unanswered snapshot requests.
-    peer_requests: BTreeSet<u64>,
+    peer_requests: SortedSet<u64>,
     sending: VecDeque<OutgoingSnapshot>,
 }
 

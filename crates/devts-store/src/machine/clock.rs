@@ -4,7 +4,7 @@
 //! all nodes. A median is not moved by one wrong clock, whether that is the caller's or the leader's.
 
 use crate::storage::record::DiskId;
-use std::collections::BTreeMap;
+use devts_proto::sorted::SortedMap;
 use std::time::Duration;
 
 /// Clocks that differ by more than this are wrong rather than skewed.
@@ -37,7 +37,7 @@ impl Reading {
 /// between the two remaining nodes of a store of three.
 #[derive(Debug, Default)]
 pub(crate) struct Clocks {
-    peers: BTreeMap<DiskId, Reading>,
+    peers: SortedMap<DiskId, Reading>,
 }
 
 impl Clocks {

@@ -8,8 +8,9 @@ use crate::support::logging::log_line;
 use devts::membership::Life;
 use devts::remote::{Name, Names};
 use devts::{Cluster, Member, NodeId};
+use devts_proto::sorted::SortedMap;
 use log::Level;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -24,17 +25,17 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// The other nodes of this kind, as described by their `Hello` messages.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
-    known: BTreeMap<NodeId, Hello>,
+    known: SortedMap<NodeId, Hello>,
     /// The last node that was seen with each disk.
-    last_member: BTreeMap<DiskId, Member>,
+    last_member: SortedMap<DiskId, Member>,
     /// The last placement of each disk, which outlasts its node. This includes the local disk.
-    placements: BTreeMap<DiskId, Placement>,
+    placements: SortedMap<DiskId, Placement>,
     /// The peers that have the same command schema as this node.
-    verified: BTreeMap<NodeId, Life>,
+    verified: SortedMap<NodeId, Life>,
     /// The disks whose nodes have left gracefully, or were killed after they had announced their stop.
     left: BTreeSet<DiskId>,
     /// The nodes that have announced their stop, with their disks and the time of the first announcement.
-    stopping: BTreeMap<NodeId, (DiskId, Duration)>,
+    stopping: SortedMap<NodeId, (DiskId, Duration)>,
     /// Whether a node has joined the store or restarted since the last tick.
     has_newcomer: bool,
     /// The blank disks at the last review, and since when they have been the same.

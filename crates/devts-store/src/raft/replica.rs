@@ -17,12 +17,13 @@ use crate::support::hash::hash_words;
 pub(crate) use apply::{Applied, Effect};
 use broadcasts::Broadcasts;
 pub(crate) use damage::Conflict;
+use devts_proto::sorted::SortedMap;
 use lagging::Lagging;
 use noraft::{ClusterConfig, Log, LogIndex, Message, Node, Term};
 pub(crate) use output::Effects;
 use output::Pending;
 use proposals::Proposals;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 /// The maximum payload size of an `AppendEntries`, unless the follower is lagging. A message always carries
 /// at least one entry, however large.
@@ -80,17 +81,17 @@ pub(crate) struct Replica {
     /// A leader's term, and its commit index at the time when this follower's log first reached it.
     caught_up_at: Position,
     /// The highest round that each follower has echoed.
-    confirmed: BTreeMap<DiskId, Round>,
+    confirmed: SortedMap<DiskId, Round>,
     broadcasts: Broadcasts,
     /// The commit index in the last broadcast.
     announced_commit: u64,
     /// The round of the last catch-up message to each follower.
-    catch_up_rounds: BTreeMap<DiskId, Round>,
+    catch_up_rounds: SortedMap<DiskId, Round>,
     /// For each follower, the current round at the time its match index last advanced.
-    acknowledged: BTreeMap<DiskId, u64>,
+    acknowledged: SortedMap<DiskId, u64>,
     /// The followers that are being repaired after losing acknowledged entries.
     under_repair: BTreeSet<DiskId>,
-    lagging: BTreeMap<DiskId, Lagging>,
+    lagging: SortedMap<DiskId, Lagging>,
     /// An upper estimate for the size of the applied entries that the retained log is missing.
     unretained: usize,
 }
@@ -140,13 +141,13 @@ impl Replica {
             leader_round: Round::default(),
             leader_commit: 0,
             caught_up_at: Position::default(),
-            confirmed: BTreeMap::new(),
+            confirmed: SortedMap::new(),
             broadcasts: Broadcasts::default(),
             announced_commit: 0,
-            catch_up_rounds: BTreeMap::new(),
-            acknowledged: BTreeMap::new(),
+            catch_up_rounds: SortedMap::new(),
+            acknowledged: SortedMap::new(),
             under_repair: BTreeSet::new(),
-            lagging: BTreeMap::new(),
+            lagging: SortedMap::new(),
             unretained: 0,
         };
         replica.store_payloads(&entries, saved.entries);

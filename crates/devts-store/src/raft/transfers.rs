@@ -3,7 +3,7 @@
 use crate::storage::record::DiskId;
 use devts::NodeId;
 use devts::toolkit::Backoff;
-use std::collections::BTreeMap;
+use devts_proto::sorted::SortedMap;
 use std::time::Duration;
 
 /// The minimum delay between two snapshots to the same follower.
@@ -14,7 +14,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 #[derive(Debug)]
 pub(crate) struct Transfers {
     /// The last receiver with each disk, and when it may be sent its next snapshot.
-    next: BTreeMap<DiskId, (NodeId, Duration)>,
+    next: SortedMap<DiskId, (NodeId, Duration)>,
     /// When this node accepts the next snapshot.
     accepts_at: Duration,
     backoff: Backoff,
@@ -23,7 +23,7 @@ pub(crate) struct Transfers {
 
 impl Default for Transfers {
     fn default() -> Transfers {
-        Transfers { next: BTreeMap::new(), accepts_at: Duration::ZERO, backoff: BACKOFF, failure: None }
+        Transfers { next: SortedMap::new(), accepts_at: Duration::ZERO, backoff: BACKOFF, failure: None }
     }
 }
 

@@ -6,8 +6,9 @@ use super::spread::Spread;
 use crate::storage::record::{Configuration, DiskId};
 use crate::support::logging::log_line;
 use devts::Cluster;
+use devts_proto::sorted::SortedMap;
 use log::Level;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::raft::voters";
@@ -36,9 +37,9 @@ pub(crate) fn quorum_of(voters: usize) -> usize {
 #[derive(Debug, Default)]
 pub(crate) struct Reconfiguration {
     /// When each absent disk was first seen to be absent.
-    absent_since: BTreeMap<DiskId, Duration>,
+    absent_since: SortedMap<DiskId, Duration>,
     /// When each present disk was first seen to be present.
-    present_since: BTreeMap<DiskId, Duration>,
+    present_since: SortedMap<DiskId, Duration>,
     /// The voters at the previous review.
     voters: Option<BTreeSet<DiskId>>,
     /// The commit index at an earlier review, and the time of that review. A spare that has reached the index
@@ -158,7 +159,7 @@ impl Reconfiguration {
         now: Duration,
     ) {
         let absent = configured.filter(|disk| !present.contains(disk));
-        let since = |times: &BTreeMap<_, _>, disk: &DiskId| (*disk, times.get(disk).copied().unwrap_or(now));
+        let since = |times: &SortedMap<_, _>, disk: &DiskId| (*disk, times.get(disk).copied().unwrap_or(now));
         self.absent_since = absent.map(|disk| since(&self.absent_since, disk)).collect();
         self.present_since = present.iter().map(|disk| since(&self.present_since, disk)).collect();
     }

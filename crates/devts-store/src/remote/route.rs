@@ -7,11 +7,11 @@ use crate::status::StatusRequest;
 use crate::support::sync::lock;
 use devts::errors::RequestError;
 use devts::{Cluster, Event, NodeId};
+use devts_proto::sorted::SortedSet;
 use futures_channel::oneshot;
 use futures_util::StreamExt;
 use futures_util::future::{Either, select};
 use futures_util::stream::FuturesUnordered;
-use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -59,14 +59,14 @@ impl Replicas {
         lock(&self.current)
     }
 
-    fn candidates(&self, cluster: &Cluster, failed: &BTreeSet<NodeId>) -> Vec<NodeId> {
+    fn candidates(&self, cluster: &Cluster, failed: &SortedSet<NodeId>) -> Vec<NodeId> {
         let view = cluster.view();
         let ready = view.iter().filter(|member| member.kind == self.kind && member.ready);
         ready.map(|member| member.id).filter(|id| !failed.contains(id)).collect()
     }
 
     /// Waits until the client has moved from `node` to another one, and moves it if another one leads.
-    async fn moved_from(&self, node: NodeId, cluster: &Cluster, failed: &BTreeSet<NodeId>) {
+    async fn moved_from(&self, node: NodeId, cluster: &Cluster, failed: &SortedSet<NodeId>) {
         loop {
             cluster.sleep(LEADER_POLL).await;
             if cluster.now() >= *lock(&self.next_poll) {
@@ -83,7 +83,7 @@ impl Replicas {
     }
 
     /// Returns the current node, or else finds one that is not among the `failed` ones.
-    async fn choose(&self, cluster: &Cluster, failed: &BTreeSet<NodeId>) -> Option<NodeId> {
+    async fn choose(&self, cluster: &Cluster, failed: &SortedSet<NodeId>) -> Option<NodeId> {
         let candidates = self.candidates(cluster, failed);
         let current = *self.current();
         if let Some(node) = current.filter(|node| candidates.contains(node)) {
@@ -146,7 +146,7 @@ impl RemoteStore {
             Route::Kind(replicas) => replicas,
         };
         let deadline = self.cluster.now().saturating_add(self.timeout);
-        let mut failed = BTreeSet::new();
+        let mut failed = SortedSet::new();
         let mut last_error = None;
         loop {
             if let Some(node) = replicas.choose(&self.cluster, &failed).await {
@@ -217,7 +217,7 @@ impl RemoteStore {
         let deadline = self.cluster.now().saturating_add(self.timeout);
         *replicas.current() = None; // the exchange cannot move later, so it must not start on a deposed leader
         loop {
-            match replicas.choose(&self.cluster, &BTreeSet::new()).await {
+            match replicas.choose(&self.cluster, &SortedSet::new()).await {
                 Some(node) => return Ok(node),
                 None if self.cluster.is_stopping() => return Err(RequestError::Stopped),
                 None if self.cluster.now() < deadline => self.cluster.sleep(RETRY_DELAY).await,

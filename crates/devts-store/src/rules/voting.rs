@@ -10,7 +10,8 @@
 
 use crate::storage::progress::Progress;
 use crate::storage::record::{DiskId, Position};
-use std::collections::{BTreeMap, BTreeSet};
+use devts_proto::sorted::SortedMap;
+use std::collections::BTreeSet;
 
 /// Returns whether a disk holds less than a peer remembers it to have reported.
 pub(crate) fn is_rolled_back(held: Progress, remembered: Progress) -> bool {
@@ -31,7 +32,7 @@ pub(crate) struct Voter {
     /// The peers whose request has completed, even with an error. A frozen peer must not block elections.
     pub(crate) asked: BTreeSet<DiskId>,
     /// Where the Raft logs of the peers end.
-    pub(crate) log_ends: BTreeMap<DiskId, Position>,
+    pub(crate) log_ends: SortedMap<DiskId, Position>,
 }
 
 impl Voter {

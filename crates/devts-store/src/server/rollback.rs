@@ -16,9 +16,9 @@ use crate::storage::record::{DiskId, Position};
 use crate::support::logging::{log_line, warn_throttled};
 use devts::Event;
 use devts::toolkit::unblock_disk;
+use devts_proto::sorted::SortedMap;
 use log::Level;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::rollback";
@@ -133,7 +133,7 @@ pub(super) struct Reports {
     /// The part of `opened_with` that was committed, which the first report to each peer contains.
     first_report: Progress,
     durable: Progress,
-    exchanges: BTreeMap<DiskId, Exchange>,
+    exchanges: SortedMap<DiskId, Exchange>,
     /// The last request for a vote that had to wait.
     held_vote: Option<Packet>,
     peers: PeerProgress,

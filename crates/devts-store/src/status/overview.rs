@@ -6,8 +6,8 @@
 use super::{Status, status_rank};
 use devts::errors::RequestError;
 use devts::{Member, NodeId};
+use devts_proto::sorted::SortedMap;
 use serde::{Serialize, Serializer};
-use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 
@@ -87,7 +87,7 @@ fn as_text<S: Serializer>(node: &Option<NodeId>, to: S) -> Result<S::Ok, S::Erro
 impl StoreOverview {
     /// Returns one overview for each kind among the responses of [`status_within`](super::status_within).
     pub fn of_all(responses: &[Response]) -> Vec<StoreOverview> {
-        let mut by_kind = BTreeMap::<&str, Vec<&Response>>::new();
+        let mut by_kind = SortedMap::<&str, Vec<&Response>>::new();
         responses.iter().for_each(|response| by_kind.entry(&response.0.kind).or_default().push(response));
         by_kind.into_iter().map(|(kind, responses)| StoreOverview::of(kind, &responses)).collect()
     }
@@ -168,7 +168,7 @@ impl StoreOverview {
 
 /// Lists each reason once, with the running replicas that give it.
 fn problems_of(replicas: &[ReplicaOverview]) -> impl Iterator<Item = String> {
-    let mut addresses = BTreeMap::<&str, Vec<String>>::new();
+    let mut addresses = SortedMap::<&str, Vec<String>>::new();
     for replica in replicas.iter().filter(|replica| replica.node.is_some()) {
         if let (Some(problem), Some(address)) = (&replica.problem, replica.address) {
             addresses.entry(problem).or_default().push(address.to_string());

@@ -5,7 +5,7 @@ use super::appender::Appender;
 use super::blob::Blob;
 use crate::support::sync::lock;
 use devts::rt::Disk;
-use std::collections::BTreeSet;
+use devts_proto::sorted::SortedSet;
 use std::io;
 use std::sync::{Arc, Mutex};
 
@@ -44,7 +44,7 @@ impl Purpose {
 pub(crate) struct TemporaryFiles {
     disk: Arc<dyn Disk>,
     /// The files that a sweep must spare, because a transfer can outlast the reopening of the journal.
-    in_use: Arc<Mutex<BTreeSet<String>>>,
+    in_use: Arc<Mutex<SortedSet<String>>>,
 }
 
 impl TemporaryFiles {

@@ -39,8 +39,8 @@
 use crate::event_set::EventSet;
 use bytes::{Buf, BufMut, Bytes};
 use devts_proto::claim::{EVENT_HEADER, TypeEntry, Vector, event_at};
+use devts_proto::sorted::SortedMap;
 use devts_proto::{Life, NodeId};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 const EVENTS: u8 = 1;
@@ -56,7 +56,7 @@ const HEAD: usize = 5;
 const EVENTS_HEAD: usize = 28;
 
 /// The event types of each origin.
-pub(crate) type TypeTables = BTreeMap<Life, Vec<TypeEntry>>;
+pub(crate) type TypeTables = SortedMap<Life, Vec<TypeEntry>>;
 
 /// A record of the journal.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,8 +4,8 @@
 use super::record::{Record, Run, StoredState, TypeTables, next};
 use super::{DataError, Found};
 use crate::event_set::{EventSet, Gap, Gaps};
+use devts_proto::sorted::SortedMap;
 use devts_proto::{Life, NodeId};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The result of reading the journal.
@@ -21,7 +21,7 @@ pub(crate) struct Recovered {
     /// All recorded events, including those that `state` already contains.
     pub(crate) events: Vec<Run>,
     /// For each departed process, how long ago it left the cluster.
-    pub(crate) ages: BTreeMap<Life, Duration>,
+    pub(crate) ages: SortedMap<Life, Duration>,
     /// The event types of all origins, including departed ones that the cluster no longer tracks.
     pub(crate) types: TypeTables,
     /// The total size of the records, in bytes.
@@ -89,7 +89,7 @@ struct Reader {
     reactions: Gaps,
     next_reactions: Vec<Gap>,
     /// For each origin with a hole in its records, the first sequence number after the hole.
-    after_missing: BTreeMap<Life, u64>,
+    after_missing: SortedMap<Life, u64>,
     /// The last time record of the current commit. It must not outlast the commit, because 0.1.2 may have
     /// written the next one.
     time: Option<Duration>,

@@ -3,7 +3,7 @@
 use crate::sync::lock;
 use devts_proto::NodeId;
 use devts_proto::engine::StateRefusal;
-use std::collections::BTreeMap;
+use devts_proto::sorted::SortedMap;
 use std::fmt;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -44,9 +44,9 @@ pub(crate) struct Awaited(Mutex<State>, Mutex<Refusals>);
 struct Refusals {
     /// Why members have failed to take a snapshot, as they have announced it. The snapshot may have been
     /// requested by another node.
-    announced: BTreeMap<NodeId, String>,
+    announced: SortedMap<NodeId, String>,
     /// The members that have refused this node since it last received a snapshot.
-    refused: BTreeMap<NodeId, StateRefusal>,
+    refused: SortedMap<NodeId, StateRefusal>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]

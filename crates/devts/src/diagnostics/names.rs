@@ -1,7 +1,7 @@
 //! Abbreviates node ids to the shortest unique prefix, for logs and tables.
 
 use devts_proto::NodeId;
-use std::collections::BTreeSet;
+use devts_proto::sorted::SortedSet;
 use std::fmt;
 
 /// Ids below this were probably assigned manually, so they are shown as decimal numbers.
@@ -22,7 +22,7 @@ pub struct Names {
 impl Names {
     /// Chooses a prefix length at which all of `nodes` are distinguishable.
     pub fn among(nodes: impl IntoIterator<Item = NodeId>) -> Names {
-        let ids: BTreeSet<u64> = nodes.into_iter().map(NodeId::get).filter(|id| *id >= MIN_RANDOM).collect();
+        let ids: SortedSet<u64> = nodes.into_iter().map(NodeId::get).filter(|id| *id >= MIN_RANDOM).collect();
         let neighbours = ids.iter().zip(ids.iter().skip(1));
         let same = |(a, b): (&u64, &u64)| (a ^ b).leading_zeros() as usize / 4;
         let digits = neighbours.map(same).max().map_or(MIN_DIGITS, |same| (same + 1).max(MIN_DIGITS));

@@ -6,7 +6,8 @@
 
 use crate::queues::mailbox::Item;
 use devts_proto::NodeId;
-use std::collections::{BTreeMap, VecDeque};
+use devts_proto::sorted::SortedMap;
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The length of a time slice. Items that wait less than this are never reordered.
@@ -40,7 +41,7 @@ pub(super) struct Backlog {
     /// For each node, how many items about that node (other than events) are queued in [`Lane::Events`].
     /// While the count is non-zero, later items about the node also go to that lane, so that they stay in
     /// order.
-    behind_events: BTreeMap<NodeId, usize>,
+    behind_events: SortedMap<NodeId, usize>,
     /// The lane of the item that was taken last.
     taken: Lane,
     /// The lane that has the current time slice. `None` means arrival order.
@@ -113,7 +114,7 @@ impl Backlog {
         // The lane of an item depends on the items before it, so all lanes are rebuilt.
         let mut later: Vec<(u64, Item)> = self.lanes.iter_mut().flat_map(std::mem::take).collect();
         later.sort_by_key(|(number, _)| *number);
-        (self.bytes, self.behind_events) = (0, BTreeMap::new());
+        (self.bytes, self.behind_events) = (0, SortedMap::new());
         items.extend(later.into_iter().map(|(_, item)| item));
         items.drain(..).for_each(|item| self.push(item));
     }

@@ -11,7 +11,8 @@ use crate::node_core::outcomes::MAX_RANGES;
 use crate::queues::mailbox::Item;
 use devts_proto::Life;
 use devts_proto::engine::Outcome;
-use std::collections::{BTreeMap, VecDeque};
+use devts_proto::sorted::SortedMap;
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The longest time that a query is held. A held query would otherwise delay the shutdown of this node, and
@@ -22,7 +23,7 @@ const MAX_HOLD: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub(super) struct HeldQueries {
     /// Sorted by their last event, and never empty. `Config::engine.requests` bounds their number per origin.
-    by_origin: BTreeMap<Life, VecDeque<(AppliedQuery, Replier)>>,
+    by_origin: SortedMap<Life, VecDeque<(AppliedQuery, Replier)>>,
     /// The time at which all of them get a response.
     flush_at: Duration,
 }

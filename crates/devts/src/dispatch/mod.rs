@@ -41,10 +41,11 @@ use crate::unread::Unread;
 use any_node::AnyNode;
 use backlog::Backlog;
 use confirmations::HeldQueries;
+use devts_proto::sorted::SortedSet;
 use devts_proto::{Life, NodeId};
 use log::Level;
 use std::any::Any;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use stop::DrainLimit;
@@ -84,7 +85,7 @@ pub(crate) struct Dispatch {
     unread: Unread,
     unread_check: UnreadCheck,
     /// The origins that are not ignored, but whose last events were skipped and are missing from the journal.
-    unrecorded: BTreeSet<Life>,
+    unrecorded: SortedSet<Life>,
     backlog: Backlog,
     /// The runtime's clock, cached after the last turn or mailbox poll.
     now: Duration,
@@ -144,7 +145,7 @@ impl Dispatch {
             event_set: EventSet::default(),
             unread: Unread::default(),
             unread_check: UnreadCheck::default(),
-            unrecorded: BTreeSet::new(),
+            unrecorded: SortedSet::new(),
             backlog: Backlog::default(),
             now: core.runtime.now(),
             last_yield: core.runtime.now(),

@@ -7,9 +7,9 @@ use devts_codec::encode::{Codec, codec_from_id};
 use devts_codec::schema::{Fingerprint, TableReader};
 use devts_proto::Life;
 use devts_proto::claim::TypeEntry;
+use devts_proto::sorted::SortedSet;
 use devts_proto::table::Table;
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 
 /// Describes which events a handler accepts.
 pub(crate) struct Handler {
@@ -42,7 +42,7 @@ pub(crate) struct Targets {
     own: TypeTable,
     origins: Table<Life, TypeTable>,
     /// The replicas that have a handler which this node is missing.
-    other_releases: BTreeSet<Life>,
+    other_releases: SortedSet<Life>,
 }
 
 /// The type table of one origin.
@@ -61,7 +61,7 @@ impl Targets {
             handlers,
             own: TypeTable::default(),
             origins: Table::default(),
-            other_releases: BTreeSet::new(),
+            other_releases: SortedSet::new(),
         }
     }
 

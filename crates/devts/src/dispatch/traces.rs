@@ -4,12 +4,12 @@ use super::Dispatch;
 use crate::sync::scope::Scope;
 use crate::traces::{self, TraceContext};
 use devts_proto::Life;
-use std::collections::BTreeMap;
+use devts_proto::sorted::SortedMap;
 
 /// The trace context for the next message from each sender. The key is the sender (`None` is this node) and
 /// whether the message is an emitted event. Events and calls of one sender can overtake each other, so they
 /// are tracked separately.
-pub(super) type TraceContexts = BTreeMap<(Option<Life>, bool), TraceContext>;
+pub(super) type TraceContexts = SortedMap<(Option<Life>, bool), TraceContext>;
 
 impl Dispatch {
     /// Decodes the trace context events in the current batch, and saves the context for the sender's next

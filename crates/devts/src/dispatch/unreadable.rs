@@ -11,7 +11,7 @@ use crate::message::definitions;
 use devts_codec::schema::Fingerprint;
 use devts_proto::NodeId;
 use devts_proto::claim::TypeEntry;
-use std::collections::BTreeMap;
+use devts_proto::sorted::SortedMap;
 
 /// Tracks unreadable events during replay.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub(super) struct Unreadable {
     /// The event types that the previous process could handle.
     handled: Vec<Handled>,
     /// The name and version of each unreadable type in the current batch, and its decoding error, if any.
-    found: BTreeMap<(String, u16), Option<String>>,
+    found: SortedMap<(String, u16), Option<String>>,
     /// Whether an event of the current batch could not be kept.
     pub(super) has_dropped: bool,
     /// The name of the last event whose handler panicked.

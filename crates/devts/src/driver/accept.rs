@@ -4,10 +4,10 @@ use super::{Driver, descriptors};
 use crate::node_core::Core;
 use crate::queues::report::Report;
 use crate::text::address::canonical;
+use devts_proto::sorted::SortedSet;
 use devts_proto::{Instant, LinkId};
 use devts_rt::Listener;
 use log::Level;
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -90,7 +90,7 @@ impl Driver {
         if !full && pending.iter().filter(|(_, ip)| *ip == source).count() < self.core.config.ungreeted {
             return true;
         }
-        let members: BTreeSet<IpAddr> = self.engine.view().map(|claim| claim.address.ip()).collect();
+        let members: SortedSet<IpAddr> = self.engine.view().map(|claim| claim.address.ip()).collect();
         let may_close = |ip: &IpAddr| *ip == source || (full && (is_member || !members.contains(ip)));
         let pending = pending.iter().filter(|(_, ip)| may_close(ip));
         let oldest = pending.min_by_key(|(id, ip)| (members.contains(ip), *id)).map(|(id, _)| *id);

@@ -9,10 +9,10 @@ use crate::diagnostics::why::{Why, standing};
 use devts_codec::encode::{Codec, DecodeError, WithCodec};
 use devts_proto::claim::{Claim, TypeEntry};
 use devts_proto::engine::{Call, Outcome};
+use devts_proto::sorted::SortedMap;
 use devts_proto::{Instant, Life, NodeId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
 
 /// The maximum number of responses per second, and the burst size. In a cluster of 2 000 nodes, each response
 /// takes milliseconds to build.
@@ -22,7 +22,7 @@ const RATE: u32 = 50;
 #[derive(Debug, Default)]
 pub(super) struct Answers {
     /// The type index that each member has assigned to each query.
-    query_types: BTreeMap<Life, Vec<(Topic, u16)>>,
+    query_types: SortedMap<Life, Vec<(Topic, u16)>>,
     budget: Budget<RATE>,
 }
 

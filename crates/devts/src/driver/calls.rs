@@ -7,6 +7,7 @@ use crate::queues::outbox::OVERHEAD;
 use crate::sync::oneshot::Sender;
 use bytes::Bytes;
 use devts_proto::engine::{CallError, ChannelEnd, Engine, RequestArgs, RequestError, Undeliverable};
+use devts_proto::sorted::SortedMap;
 use devts_proto::{ChannelId, Instant, NodeId, RequestId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ const KEPT_REQUESTS: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct Calls {
     /// For each peer, the calls that are waiting for capacity in its session, in order.
-    parked: BTreeMap<NodeId, VecDeque<Parked>>,
+    parked: SortedMap<NodeId, VecDeque<Parked>>,
     /// A lower bound on the deadlines of the parked requests.
     next_deadline: Instant,
     /// The peers whose sessions have free capacity again.
@@ -27,7 +28,7 @@ pub(super) struct Calls {
     /// outbox's limit.
     pub(super) accepted: Vec<(NodeId, usize)>,
     /// For each peer, the requests in flight, in the order in which they were sent.
-    requests: BTreeMap<NodeId, VecDeque<PendingRequest>>,
+    requests: SortedMap<NodeId, VecDeque<PendingRequest>>,
     /// Sends that wait for an acknowledgement.
     receipts: BTreeMap<u64, Sender<Receipt>>,
     next_receipt: u64,
@@ -310,7 +311,7 @@ impl Calls {
 
     /// Returns the peer that has opened the most channels to this node, and their number.
     pub(super) fn peer_with_most_channels(&self) -> Option<(NodeId, u64)> {
-        let mut counts = BTreeMap::<NodeId, u64>::new();
+        let mut counts = SortedMap::<NodeId, u64>::new();
         let opened_by_peer = self.channels.keys().filter(|(_, id)| id.0 % 2 == 1);
         opened_by_peer.for_each(|(peer, _)| *counts.entry(*peer).or_default() += 1);
         counts.into_iter().max_by_key(|(_, count)| *count)

@@ -11,9 +11,9 @@ use crate::diagnostics::why::Votes;
 use crate::members::member::{Member, PeerEvent};
 use crate::text::one_line;
 use devts_proto::engine::{ChangeKind, MemberChange};
+use devts_proto::sorted::{SortedMap, SortedSet};
 use devts_proto::{Instant, Life, NodeId};
 use log::Level;
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 const TARGET: &str = "devts::membership";
@@ -23,7 +23,7 @@ const TARGET: &str = "devts::membership";
 /// A failure is logged at the first node, not at the last: after a quick restart, there may be no moment at
 /// which the view has no member at that address. The remnants are expected to follow, and count as gone.
 #[derive(Debug, Default)]
-pub(super) struct Remnants(BTreeMap<Life, Remnant>);
+pub(super) struct Remnants(SortedMap<Life, Remnant>);
 
 #[derive(Clone, Copy, Debug)]
 struct Remnant {
@@ -33,13 +33,13 @@ struct Remnant {
 }
 
 impl Remnants {
-    fn contain_all(&self, lives: &BTreeSet<Life>) -> bool {
+    fn contain_all(&self, lives: &SortedSet<Life>) -> bool {
         lives.iter().all(|life| self.0.contains_key(life))
     }
 
     /// Records a change of `life`, and returns whether it is also a change of its instance. `siblings` are
     /// the other members at its address.
-    fn record(&mut self, kind: ChangeKind, life: Life, siblings: &BTreeSet<Life>, remnant: Remnant) -> bool {
+    fn record(&mut self, kind: ChangeKind, life: Life, siblings: &SortedSet<Life>, remnant: Remnant) -> bool {
         let was_remnant = self.0.remove(&life).is_some();
         let is_alone = self.contain_all(siblings);
         match kind {
@@ -78,7 +78,7 @@ impl Driver {
         let text = match self.engine.seed_node() {
             None => format!("founded {cluster}"),
             Some(seed) if logs_instances => {
-                let instances = members.map(|claim| claim.address).collect::<BTreeSet<_>>().len();
+                let instances = members.map(|claim| claim.address).collect::<SortedSet<_>>().len();
                 let through =
                     self.engine.known_of(seed).map(|seed| format!(" through {}", seed.claim.address));
                 format!("joined {cluster} of {instances} instances{}", through.unwrap_or_default())
@@ -159,7 +159,7 @@ impl Driver {
     /// Called about once per second.
     pub(super) fn log_survivors(&mut self, now: Instant) {
         let overdue = self.remnants.0.values().filter(|remnant| now >= remnant.until);
-        let addresses: BTreeSet<SocketAddr> = overdue.map(|remnant| remnant.address).collect();
+        let addresses: SortedSet<SocketAddr> = overdue.map(|remnant| remnant.address).collect();
         for address in addresses {
             let members = self.members_at(address);
             if !members.is_empty() && self.remnants.contain_all(&members) {
@@ -171,10 +171,10 @@ impl Driver {
 
     /// Returns the members at an address, after the changes that the driver has handled. The engine's view
     /// can be further ahead.
-    fn members_at(&self, address: SocketAddr) -> BTreeSet<Life> {
+    fn members_at(&self, address: SocketAddr) -> SortedSet<Life> {
         let view = self.core.views.view();
         let published = view.iter().filter(|member| member.address == address);
-        let mut lives: BTreeSet<Life> = published.map(Member::life).collect();
+        let mut lives: SortedSet<Life> = published.map(Member::life).collect();
         for (event, _) in &self.changes {
             match event {
                 PeerEvent::Joined(member) | PeerEvent::Rejoined(member) | PeerEvent::Updated(member)

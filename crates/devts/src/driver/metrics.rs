@@ -11,8 +11,8 @@ use crate::members::views::View;
 use crate::node_core::Core;
 use devts_proto::Instant;
 use devts_proto::claim::GUEST;
+use devts_proto::sorted::{SortedMap, SortedSet};
 use metrics::Label;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -152,8 +152,8 @@ pub(super) struct Metrics {
     next: Instant,
     /// The last published values. Only increments are published, so that the counters stay monotonic when a
     /// node restarts within the same process.
-    counters: BTreeMap<Series, u64>,
-    gauges: BTreeSet<Series>,
+    counters: SortedMap<Series, u64>,
+    gauges: SortedSet<Series>,
 }
 
 impl Driver {

@@ -49,6 +49,7 @@ use answers::Answers;
 use buffer::Buffer;
 use calls::Calls;
 use devts_proto::engine::Engine;
+use devts_proto::sorted::SortedSet;
 use devts_proto::table::Table;
 use devts_proto::{Instant, Life, LinkId};
 use devts_rt::BoxFuture;
@@ -65,7 +66,7 @@ use routing::Routing;
 use seeds::Seed;
 use startup::StartupWait;
 use state_requests::StateRequests;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -130,7 +131,7 @@ pub(crate) struct Driver {
     awaits_dial_back: bool,
     /// The members that were present when this node joined. They are logged, but not reported as membership
     /// changes.
-    initial_members: BTreeSet<Life>,
+    initial_members: SortedSet<Life>,
     /// A report of an older process with this node's id, kept until this node has joined.
     duplicate_id: Option<PeerEvent>,
     /// Membership changes that have not been published yet, each with the view version that includes it.
@@ -241,7 +242,7 @@ impl Driver {
             joined: false,
             just_joined: false,
             awaits_dial_back: false,
-            initial_members: BTreeSet::new(),
+            initial_members: SortedSet::new(),
             duplicate_id: None,
             changes: Vec::new(),
             startup_wait: None,

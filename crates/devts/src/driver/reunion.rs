@@ -12,10 +12,10 @@ use super::Driver;
 use crate::queues::mailbox::Item;
 use devts_proto::claim::Vector;
 use devts_proto::engine::{ChangeKind, MemberChange};
+use devts_proto::sorted::{SortedMap, SortedSet};
 use devts_proto::{Instant, Life};
 use log::Level;
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -30,10 +30,10 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct Reunion {
     /// When each member of this node's kind failed, unless it has returned.
-    lost: BTreeMap<SocketAddr, Instant>,
+    lost: SortedMap<SocketAddr, Instant>,
     /// The instances that have returned, and those that were lost together with them. They return one by one,
     /// and the first of them must not look like a minority.
-    other_side: BTreeSet<SocketAddr>,
+    other_side: SortedSet<SocketAddr>,
     /// How the size of this node's side compares to the other's. `None` if it has to be counted again.
     size: Option<Ordering>,
     /// Whether this node is missing more events of a returned peer than that peer is missing of this node.
@@ -49,7 +49,7 @@ pub(super) struct Reunion {
 struct Round {
     number: u64,
     /// The instances that have not reported their positions, each with the deadline for that.
-    awaited: BTreeMap<SocketAddr, Instant>,
+    awaited: SortedMap<SocketAddr, Instant>,
     /// The reported positions that this node has not reached.
     target: Vector,
     /// The number of events up to `target`, and when that number last changed.
@@ -154,7 +154,7 @@ impl Driver {
             return;
         }
         let view = self.core.views.view();
-        let mut links: BTreeMap<SocketAddr, Vec<(Life, &Vector)>> = BTreeMap::new();
+        let mut links: SortedMap<SocketAddr, Vec<(Life, &Vector)>> = SortedMap::new();
         for (peer, positions) in self.engine.peer_positions() {
             if let Some(member) =
                 view.member(peer.node).filter(|member| round.awaited.contains_key(&member.address))
@@ -200,7 +200,7 @@ impl Driver {
         *size.get_or_insert_with(|| {
             let instances =
                 self.engine.view().filter(|claim| claim.kind == self.core.kind).map(|claim| claim.address);
-            let this_side: BTreeSet<SocketAddr> =
+            let this_side: SortedSet<SocketAddr> =
                 instances.filter(|address| !other_side.contains(address)).collect();
             this_side.len().cmp(&other_side.len())
         })

@@ -12,8 +12,8 @@ use crate::queues::mailbox::Item;
 use crate::queues::skipped::{QueuedSkip, Skip};
 use bytes::Bytes;
 use devts_proto::claim::{Claim, EVENT_HEADER, event_at};
+use devts_proto::sorted::SortedMap;
 use devts_proto::{Life, NodeId};
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
 #[derive(Debug, Default)]
@@ -21,9 +21,9 @@ pub(super) struct Routing {
     /// The number of followed types at the last review of all origins.
     followed_types: usize,
     /// The last item of each origin for which that item is a run of skipped events.
-    skipped: BTreeMap<Life, QueuedSkip>,
+    skipped: SortedMap<Life, QueuedSkip>,
     /// The use that this node has for each origin with [`Route::OtherKind`] that has emitted events.
-    usage: BTreeMap<Life, Usage>,
+    usage: SortedMap<Life, Usage>,
     /// Whether an event that this node neither handles nor follows has no effect on it, so that other kinds
     /// need not send such events.
     skips_unhandled: bool,

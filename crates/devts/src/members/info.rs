@@ -11,9 +11,9 @@ use devts_codec::schema::{self, Layout};
 use devts_proto::NodeId;
 use devts_proto::claim::Claim;
 use devts_proto::config::MAX_INFO;
+use devts_proto::sorted::SortedMap;
 use serde::{Serialize, de::DeserializeOwned};
 use std::any::type_name;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Mutex;
@@ -53,15 +53,15 @@ pub(crate) struct Infos {
 #[derive(Debug, Default)]
 struct Schemas {
     /// For each node, the checksum of its info and the schema of that info.
-    schemas: BTreeMap<NodeId, (u32, String)>,
+    schemas: SortedMap<NodeId, (u32, String)>,
     /// Caches the result of comparing a schema with a Rust type, because applications read the infos of all
     /// members frequently.
-    misread: BTreeMap<(String, &'static str), Option<String>>,
+    misread: SortedMap<(String, &'static str), Option<String>>,
 }
 
 /// Evicts entries so that `key` can be inserted without exceeding [`MAX_ENTRIES`]. Entries that are no longer
 /// `needed` are evicted first.
-pub(crate) fn evict_for<K: Ord, V>(map: &mut BTreeMap<K, V>, key: &K, needed: impl Fn(&K) -> bool) {
+pub(crate) fn evict_for<K: Ord, V>(map: &mut SortedMap<K, V>, key: &K, needed: impl Fn(&K) -> bool) {
     if map.len() < MAX_ENTRIES || map.contains_key(key) {
         return;
     }
@@ -179,7 +179,7 @@ mod tests {
     /// the lowest ids.
     #[test]
     fn entries_of_unknown_nodes_are_removed_first() {
-        let mut map = BTreeMap::new();
+        let mut map = SortedMap::new();
         for node in 0..=MAX_ENTRIES {
             evict_for(&mut map, &node, |node| *node < 3);
             map.insert(node, ());

@@ -8,7 +8,7 @@ use crate::members::kind::KindTag;
 use crate::sync::lock;
 use devts_proto::Life;
 use devts_proto::claim::GUEST;
-use std::collections::BTreeMap;
+use devts_proto::sorted::SortedMap;
 use std::sync::Mutex;
 
 /// Where the events of an origin go.
@@ -41,7 +41,7 @@ pub(crate) struct Origins {
     own: KindTag,
     /// The argument of `events_from`, or `None` if the node accepts every kind.
     accepted: Option<Vec<KindTag>>,
-    known: Mutex<BTreeMap<Life, (KindTag, Route)>>,
+    known: Mutex<SortedMap<Life, (KindTag, Route)>>,
 }
 
 impl Origins {

@@ -4,8 +4,8 @@ use crate::members::announcement::Availability;
 use crate::members::info::evict_for;
 use crate::members::member::Member;
 use crate::sync::lock;
+use devts_proto::sorted::SortedMap;
 use devts_proto::{Life, NodeId};
-use std::collections::BTreeMap;
 use std::panic::Location;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -28,10 +28,10 @@ pub(crate) struct Picks(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    cursors: BTreeMap<Rotation, u64>,
+    cursors: SortedMap<Rotation, u64>,
     /// The initial position of the next new cursor.
     next_start: u64,
-    unavailable: BTreeMap<NodeId, Unavailable>,
+    unavailable: SortedMap<NodeId, Unavailable>,
 }
 
 /// A member's hint that it does not serve requests.

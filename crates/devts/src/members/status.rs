@@ -11,8 +11,8 @@
 
 use crate::members::info::{Published, evict_for};
 use crate::sync::lock;
+use devts_proto::sorted::SortedMap;
 use devts_proto::{Life, NodeId};
-use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 /// The key of a node's announcement of its own status, and the prefix of the keys of relayed ones.
@@ -30,7 +30,7 @@ struct State {
     own: Option<(NodeId, Status)>,
     /// The counter of the last announcement of `own`, or `None` while no task is announcing it.
     announced: Option<u64>,
-    others: BTreeMap<NodeId, PeerStatus>,
+    others: SortedMap<NodeId, PeerStatus>,
 }
 
 #[derive(Debug)]

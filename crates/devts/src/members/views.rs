@@ -5,9 +5,9 @@ use crate::sync::feed::{FeedItem, FeedQueue};
 use crate::sync::lock;
 use devts_proto::NodeId;
 use devts_proto::engine::{Queue, Unit};
+use devts_proto::sorted::SortedSet;
 use futures_util::Stream;
 use slab::Slab;
-use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 use std::ops::Deref;
@@ -70,7 +70,7 @@ impl View {
     /// out.
     pub fn instances(&self) -> Vec<SocketAddr> {
         let members = self.iter().filter(|member| !member.is_guest());
-        members.map(|member| member.address).collect::<BTreeSet<_>>().into_iter().collect()
+        members.map(|member| member.address).collect::<SortedSet<_>>().into_iter().collect()
     }
 
     /// Returns the member with this id, if it is in the view.

@@ -5,8 +5,8 @@ use crate::message::event::{Event, schema_of};
 use devts_codec::encode::{Cbor, Codec, Postcard, codec_id, has_field_names};
 use devts_codec::schema::{self, Check, Fingerprint, RoundTripFn, Schema, TableReader, decodes_to_same};
 use devts_proto::claim::TypeEntry;
+use devts_proto::sorted::SortedSet;
 use std::any::TypeId;
-use std::collections::BTreeSet;
 
 /// A type-erased description of an event type, for code that should not be monomorphised per event.
 #[derive(Clone, Copy)]
@@ -51,7 +51,7 @@ pub(crate) struct Types {
     named: Vec<(&'static str, u16, u16)>,
     names: Vec<String>,
     /// The [background](Event::BACKGROUND) types that this node has sent.
-    background: BTreeSet<TypeId>,
+    background: SortedSet<TypeId>,
     /// The name and version of each type for which decoding has failed at least once.
     undecodable: Vec<(String, u16)>,
     /// New entries that have not been passed to the engine yet.

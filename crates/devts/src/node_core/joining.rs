@@ -6,7 +6,7 @@ use crate::node_core::seed_fault::SeedFault;
 use crate::sync::lock;
 use crate::sync::oneshot::Sender;
 use devts_proto::NodeId;
-use std::collections::BTreeMap;
+use devts_proto::sorted::SortedMap;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, OnceLock};
@@ -30,7 +30,7 @@ pub(crate) struct JoinState {
     pub(crate) stores: StoreSettings,
     pub(crate) may_start_alone: bool,
     /// For each seed address, why its last dial failed.
-    pub(crate) seed_faults: Mutex<BTreeMap<String, SeedFault>>,
+    pub(crate) seed_faults: Mutex<SortedMap<String, SeedFault>>,
     /// The other nodes that are waiting to found a cluster with this node.
     pub(crate) joiners: Mutex<Vec<SocketAddr>>,
     /// The address of another process with the same node id, while this node waits for it to stop.

@@ -4,10 +4,10 @@
 use crate::error;
 use crate::node_core::Core;
 use crate::sync::{lock, within};
+use devts_proto::sorted::SortedMap;
 use devts_rt::BoxFuture;
 use futures_util::FutureExt;
 use futures_util::future::Shared;
-use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -42,7 +42,7 @@ struct NameState {
 
 /// The lookup state of all seed names.
 #[derive(Default)]
-pub(crate) struct Lookups(Mutex<BTreeMap<String, NameState>>);
+pub(crate) struct Lookups(Mutex<SortedMap<String, NameState>>);
 
 impl std::fmt::Debug for Lookups {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

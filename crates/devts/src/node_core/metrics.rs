@@ -3,18 +3,18 @@
 use super::{Core, usage};
 use crate::diagnostics::stats::{CustomCounter, Gauge, LabeledGauge, NodeCounters};
 use crate::sync::lock;
-use std::collections::BTreeMap;
+use devts_proto::sorted::SortedMap;
 use std::sync::{Mutex, MutexGuard};
 
 #[derive(Debug)]
 pub(crate) struct Metrics {
     counted: Mutex<NodeCounters>,
     /// The gauges that the user's node has set, by name.
-    pub(crate) gauges: Mutex<BTreeMap<&'static str, Gauge>>,
-    pub(crate) labeled_gauges: Mutex<BTreeMap<&'static str, LabeledGauge>>,
+    pub(crate) gauges: Mutex<SortedMap<&'static str, Gauge>>,
+    pub(crate) labeled_gauges: Mutex<SortedMap<&'static str, LabeledGauge>>,
     /// The usage of each bound.
     pub(crate) bounds: Mutex<LabeledGauge>,
-    pub(crate) custom_counters: Mutex<BTreeMap<&'static str, CustomCounter>>,
+    pub(crate) custom_counters: Mutex<SortedMap<&'static str, CustomCounter>>,
 }
 
 impl Metrics {

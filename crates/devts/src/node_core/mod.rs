@@ -57,10 +57,10 @@ use crate::sync::latch::Latch;
 use crate::sync::lock;
 use crate::sync::oneshot::Sender;
 use devts_proto::NodeId;
+use devts_proto::sorted::SortedMap;
 use devts_rt::{BoxFuture, Runtime, Transport};
 use futures_util::future::AbortHandle;
 use std::any::{Any, TypeId};
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -81,7 +81,7 @@ pub(crate) struct Core {
     /// Set by `Cluster::mark_not_ready` and `Cluster::mark_degraded`.
     pub(crate) not_ready_reason: Mutex<Option<NotReadyReason>>,
     /// The values of `toolkit::extension`.
-    pub(crate) extensions: Mutex<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>,
+    pub(crate) extensions: Mutex<SortedMap<TypeId, Arc<dyn Any + Send + Sync>>>,
     pub(crate) kind: String,
     pub(crate) origins: Origins,
     pub(crate) config: Config,

@@ -7,7 +7,8 @@
 use crate::message::applied::{Unapplied, UnappliedCause};
 use crate::sync::lock;
 use devts_proto::Life;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use devts_proto::sorted::SortedMap;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
@@ -26,7 +27,7 @@ pub(crate) struct Outcomes {
 }
 
 #[derive(Debug, Default)]
-struct Origins(Mutex<BTreeMap<Life, Origin>>);
+struct Origins(Mutex<SortedMap<Life, Origin>>);
 
 #[derive(Debug, Default)]
 struct Origin {

@@ -4,7 +4,7 @@
 use crate::message::applied::{AppliedQuery, AppliedReport};
 use crate::sync::oneshot::{Receiver, Sender};
 use devts_proto::Life;
-use std::collections::BTreeMap;
+use devts_proto::sorted::SortedMap;
 use std::sync::{Arc, Mutex};
 
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ pub(crate) struct NextRound {
 }
 
 /// The responses to a round so far. A caller that times out finds here which members are missing.
-pub(crate) type Responses = Mutex<BTreeMap<Life, Response>>;
+pub(crate) type Responses = Mutex<SortedMap<Life, Response>>;
 
 /// The result of querying one member.
 #[derive(Debug)]

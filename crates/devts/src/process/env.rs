@@ -3,7 +3,7 @@
 use super::shell_path;
 use crate::secure::Protection;
 use crate::text::secret::{HIDDEN, looks_secret};
-use std::collections::BTreeMap;
+use devts_proto::sorted::SortedMap;
 use std::error::Error as StdError;
 use std::ffi::{OsStr, OsString};
 use std::fmt;
@@ -85,7 +85,7 @@ pub fn security_from_env() -> Result<Option<Protection>, EnvError> {
 }
 
 /// A copy of an environment.
-pub(super) struct Variables(BTreeMap<OsString, OsString>);
+pub(super) struct Variables(SortedMap<OsString, OsString>);
 
 impl FromIterator<(OsString, OsString)> for Variables {
     fn from_iter<I: IntoIterator<Item = (OsString, OsString)>>(pairs: I) -> Variables {

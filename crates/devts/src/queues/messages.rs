@@ -7,10 +7,10 @@
 use crate::members::info::evict_for;
 use crate::sync::lock;
 use devts_codec::schema::{self, Layout};
+use devts_proto::sorted::SortedMap;
 use devts_proto::{Life, NodeId};
 use serde::{Serialize, de::DeserializeOwned};
 use std::any::type_name;
-use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 /// The maximum number of message kinds per peer.
@@ -19,7 +19,7 @@ const MAX_ENTRIES: usize = 4096;
 const MAX_TYPES: usize = 8;
 
 /// The layouts of the message types that are sent for each message kind.
-type Kinds = BTreeMap<String, Vec<Layout>>;
+type Kinds = SortedMap<String, Vec<Layout>>;
 
 /// The known message schemas. A *message kind* is the event that opened the channel, plus a direction.
 #[derive(Debug, Default)]
@@ -28,9 +28,9 @@ pub(crate) struct MessageSchemas {
     /// types.
     written: Mutex<Kinds>,
     /// The types that this node decodes, by message kind and Rust type.
-    read: Mutex<BTreeMap<(String, &'static str), Layout>>,
+    read: Mutex<SortedMap<(String, &'static str), Layout>>,
     /// The types that each peer sends, with the peer's boot number.
-    peers: Mutex<BTreeMap<NodeId, (u64, Kinds)>>,
+    peers: Mutex<SortedMap<NodeId, (u64, Kinds)>>,
 }
 
 impl MessageSchemas {
@@ -63,7 +63,7 @@ impl MessageSchemas {
         evict_for(&mut peers, &peer.node, is_known);
         let (boot, schemas) = peers.entry(peer.node).or_default();
         if *boot != peer.boot || schemas.len() >= MAX_ENTRIES {
-            (*boot, *schemas) = (peer.boot, BTreeMap::new());
+            (*boot, *schemas) = (peer.boot, SortedMap::new());
         }
         schemas.insert(kind, schema.lines().map(Layout::parse).collect());
     }

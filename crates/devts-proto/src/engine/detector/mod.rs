@@ -18,9 +18,9 @@ use crate::config::Config;
 use crate::id::{LinkId, NodeId};
 use crate::member::rings::OBSERVERS;
 use crate::member::{Evaluation, Evidence, Novelty, Observers, Rule, Tally, What};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::wire::Frame;
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use damping::FlapRecord;
@@ -39,9 +39,9 @@ const MAX_ACCUSED_TO_DIAL: usize = 64;
 pub(super) struct Detector {
     pub(super) evidence: Evidence,
     /// The failure history of the members that this node has removed.
-    pub(super) flaps: BTreeMap<NodeId, FlapRecord>,
+    pub(super) flaps: SortedMap<NodeId, FlapRecord>,
     /// The accused members, possibly including this node, and when each is evaluated next.
-    pub(super) accused: BTreeMap<NodeId, Instant>,
+    pub(super) accused: SortedMap<NodeId, Instant>,
     /// During a mass failure, the time at which all pending verdicts take effect together.
     pub(super) batch_at: Option<Instant>,
     /// After a long suspension of this node, no member is evaluated before this time.
@@ -49,19 +49,19 @@ pub(super) struct Detector {
     /// When this node last refuted an accusation.
     refuted_at: Instant,
     /// The processes that have crashed within the last grace period, and possibly some earlier ones.
-    crashes: BTreeMap<SocketAddr, Crash>,
+    crashes: SortedMap<SocketAddr, Crash>,
 }
 
 impl Detector {
     pub(super) fn new(now: Instant, config: &Config) -> Detector {
         Detector {
             evidence: Evidence::new(config.grace, config.silent_after),
-            flaps: BTreeMap::new(),
-            accused: BTreeMap::new(),
+            flaps: SortedMap::new(),
+            accused: SortedMap::new(),
             batch_at: None,
             suspended_until: now,
             refuted_at: Instant::ZERO,
-            crashes: BTreeMap::new(),
+            crashes: SortedMap::new(),
         }
     }
 
@@ -83,7 +83,7 @@ impl Detector {
         let concern = |report: &Report| {
             report.observer.node != me && known(report.observer.node) && known(report.subject.node)
         };
-        let mut subjects = BTreeSet::new();
+        let mut subjects = SortedSet::new();
         let mut new_reports = Vec::new();
         let mut outdated = Vec::new();
         let mesh = env.neighbours.is_mesh();
@@ -203,7 +203,7 @@ impl Detector {
     /// Nodes that run in one OS process share an address and fail together, which does not count as a mass
     /// failure. Members that have already been removed are not counted.
     fn is_mass_failure(&self, env: &Env, also: Option<NodeId>) -> bool {
-        let mut addresses = BTreeSet::new();
+        let mut addresses = SortedSet::new();
         self.accused.keys().chain(&also).filter_map(|node| env.members.alive(*node)).any(|member| {
             addresses.insert(member.address);
             addresses.len() > MASS_FAILURE_THRESHOLD

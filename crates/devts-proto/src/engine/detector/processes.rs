@@ -9,8 +9,8 @@ use crate::claim::Claim;
 use crate::engine::env::Env;
 use crate::id::NodeId;
 use crate::member::{Rule, Tally};
+use crate::sorted::SortedSet;
 use crate::time::Instant;
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
@@ -55,7 +55,7 @@ impl Detector {
         }
         // One broken connection between two machines must not remove a member that a third machine still
         // hears.
-        let observing: BTreeSet<SocketAddr> = awaited.iter().map(|observer| observer.address).collect();
+        let observing: SortedSet<SocketAddr> = awaited.iter().map(|observer| observer.address).collect();
         let mut members = env.members.others().chain([env.members.me()]).filter(|member| !member.is_guest());
         let is_no_third = |member: &Claim| has_crashed(member) || observing.contains(&member.address);
         let suffices = observing.len() >= 2 || members.all(is_no_third);

@@ -9,15 +9,15 @@ use crate::claim::Claim;
 use crate::engine::Output;
 use crate::id::NodeId;
 use crate::member::Members;
+use crate::sorted::SortedMap;
 use crate::wire::{Frame, Hint};
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 /// Info schemas, keyed by node and info checksum. The checksum is needed because a partitioned member may
 /// still gossip an old info, whose schema must not replace the current one.
 #[derive(Debug, Default)]
-pub(crate) struct InfoSchemas(BTreeMap<(NodeId, u32), String>);
+pub(crate) struct InfoSchemas(SortedMap<(NodeId, u32), String>);
 
 impl InfoSchemas {
     /// Encodes a frame, preceded by the schemas of any infos in it.

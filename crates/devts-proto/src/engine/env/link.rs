@@ -9,10 +9,11 @@ use crate::engine::Output;
 use crate::history::Cursor;
 use crate::id::{Life, LinkId, NodeId};
 use crate::member::RELAXED_FACTOR;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::table::Table;
 use crate::time::Instant;
 use crate::wire::{Decoder, Frame, Hint};
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -123,7 +124,7 @@ pub(crate) struct Link {
     pub(crate) flow: EventFlow,
     pub(crate) acks: PendingAcks,
     /// For each origin, the event after which to request an immediate acknowledgement.
-    pub(crate) ack_requests: BTreeMap<Life, u64>,
+    pub(crate) ack_requests: SortedMap<Life, u64>,
     checksum: Checksum,
     /// Both ends use only encrypted links, so events and calls need no checksum.
     pub(crate) encrypted: bool,
@@ -148,16 +149,16 @@ pub(crate) struct EventFlow {
     pub(crate) unknown: usize,
     pub(crate) cursors: Table<Life, Cursor>,
     /// For each origin, a summary of the receivers below the peer in the broadcast tree.
-    pub(crate) subtrees: BTreeMap<Life, Subtree>,
+    pub(crate) subtrees: SortedMap<Life, Subtree>,
     /// The origins whose emitters no longer wait for the peer, because the peer or its subtree lags.
-    pub(crate) excluded: BTreeSet<Life>,
+    pub(crate) excluded: SortedSet<Life>,
     /// The origins that the peer has asked this node not to forward.
-    pub(crate) pruned_by_peer: BTreeSet<Life>,
+    pub(crate) pruned_by_peer: SortedSet<Life>,
     /// The origins that this node has asked the peer not to forward.
-    pub(crate) pruned_by_us: BTreeSet<Life>,
+    pub(crate) pruned_by_us: SortedSet<Life>,
     /// For each origin, the sequence number from which this node last asked the peer to resend after
     /// receiving events out of order.
-    pub(crate) rewound_to: BTreeMap<Life, u64>,
+    pub(crate) rewound_to: SortedMap<Life, u64>,
     pub(crate) types_sent: Table<Life, u16>,
     /// When a repair request on this link last timed out.
     pub(crate) request_timed_out_at: Instant,
@@ -286,7 +287,7 @@ impl Link {
             peer_is_relaxed: false,
             flow: EventFlow::default(),
             acks: PendingAcks::default(),
-            ack_requests: BTreeMap::new(),
+            ack_requests: SortedMap::new(),
             checksum,
             encrypted: false,
         }

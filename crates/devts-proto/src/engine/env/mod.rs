@@ -21,11 +21,12 @@ use crate::config::Config;
 use crate::id::{Life, LinkId, NodeId};
 use crate::member::{Health, Members, Rule, Tally};
 use crate::rng::Rng;
+use crate::sorted::SortedMap;
 use crate::table::Table;
 use crate::time::Instant;
 use crate::wire::Frame;
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -50,7 +51,7 @@ pub(super) struct Env {
     pub(super) links: Table<LinkId, Link>,
     pub(super) peers: Peers,
     /// Unconsumed event and call bytes from nodes whose peer record has been removed.
-    pub(super) orphaned_backlog: BTreeMap<NodeId, (usize, usize)>,
+    pub(super) orphaned_backlog: SortedMap<NodeId, (usize, usize)>,
     /// Total bytes that handlers have not consumed yet and that came from nodes that now have no link.
     pub(super) disconnected_backlog: usize,
     pub(super) next_link: u64,
@@ -93,7 +94,7 @@ impl Env {
             neighbours: Neighbours::new(),
             links: Table::default(),
             peers: Peers::default(),
-            orphaned_backlog: BTreeMap::new(),
+            orphaned_backlog: SortedMap::new(),
             disconnected_backlog: 0,
             next_link: 1,
             gossip: Gossip::new(),

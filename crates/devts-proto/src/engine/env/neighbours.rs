@@ -17,8 +17,8 @@ use crate::id::{LinkId, NodeId};
 use crate::member::Members;
 use crate::member::rings::OBSERVERS;
 use crate::session::Session;
+use crate::sorted::SortedSet;
 use crate::time::Instant;
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -44,13 +44,13 @@ pub(crate) struct Neighbours {
     /// Whether the cluster is a full mesh.
     mesh: bool,
     /// The members that this node observes or is observed by.
-    nodes: BTreeSet<NodeId>,
+    nodes: SortedSet<NodeId>,
     /// The members to which this node forwards news. All members, if each observes all others.
-    successors: BTreeSet<NodeId>,
+    successors: SortedSet<NodeId>,
     /// The members that this node observes.
-    pub(crate) subjects: BTreeSet<NodeId>,
+    pub(crate) subjects: SortedSet<NodeId>,
     /// The members that this node observes as a substitute.
-    pub(crate) substitute_for: BTreeSet<NodeId>,
+    pub(crate) substitute_for: SortedSet<NodeId>,
 }
 
 impl Neighbours {
@@ -58,10 +58,10 @@ impl Neighbours {
         Neighbours {
             computed_at_change: None,
             mesh: true,
-            nodes: BTreeSet::new(),
-            successors: BTreeSet::new(),
-            subjects: BTreeSet::new(),
-            substitute_for: BTreeSet::new(),
+            nodes: SortedSet::new(),
+            successors: SortedSet::new(),
+            subjects: SortedSet::new(),
+            substitute_for: SortedSet::new(),
         }
     }
 
@@ -80,7 +80,7 @@ impl Neighbours {
             nodes: observers.chain(subjects.iter().copied()).collect(),
             successors,
             subjects,
-            substitute_for: BTreeSet::new(),
+            substitute_for: SortedSet::new(),
         }
     }
 

@@ -28,12 +28,12 @@ use crate::claim::TypeEntry;
 use crate::config::{Config, MAX_MESSAGE};
 use crate::history::{Accepted, Forgotten, FragmentAccepted, History};
 use crate::id::{Life, LinkId};
+use crate::sorted::SortedMap;
 use crate::table::Table;
 use crate::time::Instant;
 use crate::wire::Frame;
 use acks::{ACK_BYTES, MAX_ORIGINS};
 use ages::ReceivedAge;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bystanders::{Ignored, Skips};
 use bytes::Bytes;
@@ -53,23 +53,23 @@ pub(super) struct EventDelivery {
     pub(super) types: Table<Life, Vec<TypeEntry>>,
     /// Origins that are no longer in the view, each with the time at which it is to be removed from the event
     /// history.
-    pub(super) departed: BTreeMap<Life, Instant>,
+    pub(super) departed: SortedMap<Life, Instant>,
     /// The final positions of origins that have been removed from the history.
     pub(super) forgotten: Forgotten,
     /// This node restores snapshots. See [`crate::Engine::take_states`].
     pub(super) takes_states: bool,
     /// How long ago processes departed, as reported by peers. An entry is kept until the position or
     /// membership claim of its process arrives.
-    pub(super) received_ages: BTreeMap<Life, ReceivedAge>,
+    pub(super) received_ages: SortedMap<Life, ReceivedAge>,
     /// The origins of which this node needs only the position.
-    ignored: BTreeMap<Life, Ignored>,
+    ignored: SortedMap<Life, Ignored>,
     skips: Skips,
     pub(super) open_streams: OpenStreams,
     pub(super) window: SendWindow,
     /// Set if the send window must be recomputed. Deferring the recomputation batches the work when many
     /// members are removed at once.
     pub(super) window_outdated: bool,
-    pub(super) repairs: BTreeMap<Life, Repair>,
+    pub(super) repairs: SortedMap<Life, Repair>,
     pub(super) tree: BroadcastTree,
     /// Whether any link may be forwarding another origin's events. Avoids a scan of all links for each
     /// received batch.
@@ -82,16 +82,16 @@ impl EventDelivery {
             history: History::new(me, config.history, MAX_MESSAGE),
             checksums: ChecksumCache::default(),
             types: Table::default(),
-            departed: BTreeMap::new(),
+            departed: SortedMap::new(),
             forgotten: Forgotten::default(),
             takes_states: false,
-            received_ages: BTreeMap::new(),
-            ignored: BTreeMap::new(),
+            received_ages: SortedMap::new(),
+            ignored: SortedMap::new(),
             skips: Skips::default(),
             open_streams: OpenStreams::default(),
             window: SendWindow::default(),
             window_outdated: false,
-            repairs: BTreeMap::new(),
+            repairs: SortedMap::new(),
             tree: BroadcastTree::new(),
             forwards_events: false,
         }
@@ -277,7 +277,7 @@ impl EventDelivery {
 }
 
 /// Returns the origins whose record satisfies a predicate.
-fn origins_where<T>(records: &BTreeMap<Life, T>, holds: impl Fn(&T) -> bool) -> Vec<Life> {
+fn origins_where<T>(records: &SortedMap<Life, T>, holds: impl Fn(&T) -> bool) -> Vec<Life> {
     records.iter().filter(|(_, record)| holds(record)).map(|(origin, _)| *origin).collect()
 }
 

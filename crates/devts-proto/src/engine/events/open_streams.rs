@@ -15,9 +15,9 @@ use super::{EventDelivery, credit};
 use crate::engine::Output;
 use crate::engine::env::Env;
 use crate::id::{Life, LinkId, NodeId};
+use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::wire::{Frame, Hint, Outgoing};
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -37,15 +37,15 @@ struct OpenStream {
     since: Instant,
     /// Each member's last known position. It is kept when the member's link breaks, since the member still
     /// has the events.
-    last_positions: BTreeMap<NodeId, u64>,
+    last_positions: SortedMap<NodeId, u64>,
 }
 
 /// The departed origins whose last events may still arrive.
 #[derive(Debug, Default)]
 pub(crate) struct OpenStreams {
-    open: BTreeMap<Life, OpenStream>,
+    open: SortedMap<Life, OpenStream>,
     /// For each node that has restarted, its previous process and the last event of that process.
-    finals: BTreeMap<NodeId, (Life, u64)>,
+    finals: SortedMap<NodeId, (Life, u64)>,
 }
 
 impl OpenStreams {
@@ -149,17 +149,17 @@ impl EventDelivery {
         self.open_stream(env, origin, last_positions);
     }
 
-    fn open_stream(&mut self, env: &mut Env, origin: Life, last_positions: BTreeMap<NodeId, u64>) {
+    fn open_stream(&mut self, env: &mut Env, origin: Life, last_positions: SortedMap<NodeId, u64>) {
         self.open_streams.open.insert(origin, OpenStream { since: env.now, last_positions });
         env.out.push_back(Output::Ending { origin });
     }
 
     /// Queries the neighbours for events of a departed origin. Returns the members whose response is
     /// expected.
-    fn query_neighbours(&mut self, env: &mut Env, origin: Life) -> BTreeMap<NodeId, u64> {
+    fn query_neighbours(&mut self, env: &mut Env, origin: Life) -> SortedMap<NodeId, u64> {
         self.departed.insert(origin, env.forget_at(Duration::ZERO));
         self.window_outdated = true;
-        let mut last_positions = BTreeMap::new();
+        let mut last_positions = SortedMap::new();
         // In a tree, this node sends a query only if it has events of the origin, since most origins never
         // emit.
         if self.history.position(origin) > 0 || topology(env).tracks_idle_origins() {

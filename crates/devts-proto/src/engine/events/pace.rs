@@ -12,8 +12,8 @@ use super::window::{self, SendWindow};
 use crate::engine::env::Env;
 use crate::engine::env::link::Link;
 use crate::id::LinkId;
+use crate::sorted::SortedMap;
 use crate::time::Instant;
-use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 /// The slowest receiver is excluded if at least half of the other receivers are faster by more than this
@@ -39,7 +39,7 @@ pub(crate) struct Throttling {
     /// The number of trials so far that excluded no receiver.
     trials: u32,
     trial: Option<Trial>,
-    receivers: BTreeMap<LinkId, Receiver>,
+    receivers: SortedMap<LinkId, Receiver>,
 }
 
 #[derive(Debug)]
@@ -72,7 +72,7 @@ impl Throttling {
     fn new(since: Instant, window: &SendWindow, trials: u32) -> Throttling {
         let acked = window.acked();
         let emitted = window.emitted();
-        Throttling { since, acked, emitted, trials, trial: None, receivers: BTreeMap::new() }
+        Throttling { since, acked, emitted, trials, trial: None, receivers: SortedMap::new() }
     }
 
     /// Returns how many bytes the emitter may currently exceed the send window by.

@@ -16,9 +16,9 @@ use crate::engine::env::Env;
 use crate::engine::env::link::{DialPurpose, Link};
 use crate::engine::{CloseReason, Output, Refusal, Stage, Target};
 use crate::id::{Life, LinkId, NodeId};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::wire::{FOUNDS_BY_MAJORITY, Frame, Hello, SEES_MAJORITY, VOTE};
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -40,14 +40,14 @@ const PARALLEL_VOTE_REQUESTS: usize = 32;
 #[derive(Debug, Default)]
 pub(crate) struct Founding {
     round_at: Instant,
-    pub(crate) joiners: BTreeMap<SocketAddr, Joiner>,
+    pub(crate) joiners: SortedMap<SocketAddr, Joiner>,
     /// Whether the known joiners, including this node, formed a majority in the last round.
     sees_majority: bool,
     /// The candidate that holds this node's vote, and when the vote expires.
     voted_for: Option<(Life, Instant)>,
     /// The votes for this node and their expiry times. Keyed by node id, so that a voter that restarts at
     /// another address counts once.
-    votes: BTreeMap<NodeId, Instant>,
+    votes: SortedMap<NodeId, Instant>,
     /// When this node first stood as a candidate.
     candidate_since: Option<Instant>,
     /// The time from which this node may found a cluster without an election, if the user allows that.
@@ -135,7 +135,7 @@ impl Join {
     fn add_resolved_addresses_as_seeds(&mut self, env: &mut Env) {
         let names =
             self.seeds.iter().filter(|seed| seed.resolved_addresses.len() >= env.config.expect.max(2));
-        let mut addresses: BTreeSet<SocketAddr> =
+        let mut addresses: SortedSet<SocketAddr> =
             names.flat_map(|seed| &seed.resolved_addresses).copied().collect();
         for seed in &self.seeds {
             if let Target::Address(known) = seed.to {

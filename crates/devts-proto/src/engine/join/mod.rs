@@ -20,8 +20,8 @@ use super::env::peer::Backoff;
 use super::{CloseReason, DialFailure, Output, Stage, Target};
 use crate::claim::{Claim, Vector};
 use crate::id::{Life, LinkId, NodeId};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -66,7 +66,7 @@ pub(super) struct Join {
     pub(super) dial_back_by: Option<Life>,
     /// The welcomes that have been partly received. There is one per link, since several members may admit
     /// this node at once.
-    pub(super) partial_welcomes: BTreeMap<LinkId, PartialWelcome>,
+    pub(super) partial_welcomes: SortedMap<LinkId, PartialWelcome>,
     /// The members remember no previous process of this node. See [`crate::Engine::was_away`].
     pub(super) was_away: bool,
     /// Whether [`crate::Engine::restore`] has been called, even with an empty vector.
@@ -93,7 +93,7 @@ impl Join {
             wants_dial_back: true,
             dials_back: true,
             dial_back_by: None,
-            partial_welcomes: BTreeMap::new(),
+            partial_welcomes: SortedMap::new(),
             was_away: false,
             is_restored: false,
             prefers_events: false,
@@ -132,7 +132,7 @@ pub(super) struct Seed {
     /// becomes `status` only when a dial finds no new address.
     pending_status: SeedStatus,
     /// The addresses that this seed has resolved to while joining. Each new address triggers another dial.
-    resolved_addresses: BTreeSet<SocketAddr>,
+    resolved_addresses: SortedSet<SocketAddr>,
     /// The deadline for that additional dial.
     extra_dial_at: Option<Instant>,
     /// Whether the seed has been reported as unusable after the join.
@@ -174,7 +174,7 @@ impl Seed {
             leads_to: None,
             status: SeedStatus::Undecided,
             pending_status: SeedStatus::NoResponse,
-            resolved_addresses: BTreeSet::new(),
+            resolved_addresses: SortedSet::new(),
             extra_dial_at: None,
             is_reported: false,
         }

@@ -11,9 +11,9 @@ use crate::engine::env::link::{DialPurpose, Phase};
 use crate::engine::env::peer::{Backoff, Peer};
 use crate::id::{Life, LinkId, NodeId};
 use crate::overlay::shortest_path;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::wire::{LONGEST_WAY, Route};
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::cell::OnceCell;
 use core::net::SocketAddr;
@@ -31,9 +31,9 @@ const MAX_FAST_RETRIES_AT_LAST_HOP: u32 = 4;
 /// Routing state for tunnels.
 #[derive(Debug, Default)]
 pub(crate) struct Paths {
-    attempts: BTreeMap<NodeId, Attempts>,
+    attempts: SortedMap<NodeId, Attempts>,
     /// When a tunnel last failed between each pair of nodes, keyed with the lower id first.
-    broken_hops: BTreeMap<(NodeId, NodeId), Instant>,
+    broken_hops: SortedMap<(NodeId, NodeId), Instant>,
     tie_break: u64,
 }
 
@@ -167,7 +167,7 @@ impl Relay {
     /// Finds a shortest path to `to` over the links that are not known to be broken.
     fn find_path(&self, env: &Env, detector: &Detector, to: NodeId) -> Option<Vec<NodeId>> {
         let me = env.own_life().node;
-        let heard: BTreeSet<NodeId> =
+        let heard: SortedSet<NodeId> =
             env.peers.keys().copied().filter(|node| env.has_healthy_direct_link(*node)).collect();
         // Parallel attempts use different last hops, since that hop is the most likely to be broken.
         let tried: Vec<_> = self
@@ -177,7 +177,7 @@ impl Relay {
             .map(|(a, b)| pair(a, b))
             .collect();
         let ring_neighbours = OnceCell::new();
-        let reached = |node: NodeId, left: &BTreeSet<NodeId>| -> Vec<NodeId> {
+        let reached = |node: NodeId, left: &SortedSet<NodeId>| -> Vec<NodeId> {
             // The first hop must be a healthy direct link. Links between other members are assumed to work
             // unless reported broken.
             if node == me {
@@ -233,8 +233,8 @@ pub(crate) fn is_redundant_tunnel(env: &Env, link: LinkId, life: Life) -> bool {
 }
 
 /// Computes the permanent links between all members of a large cluster from the observer rings.
-fn ring_links(env: &Env) -> BTreeMap<NodeId, BTreeSet<NodeId>> {
-    let mut linked: BTreeMap<NodeId, BTreeSet<NodeId>> = BTreeMap::new();
+fn ring_links(env: &Env) -> SortedMap<NodeId, SortedSet<NodeId>> {
+    let mut linked: SortedMap<NodeId, SortedSet<NodeId>> = SortedMap::new();
     for node in env.members.view().map(|claim| claim.life.node) {
         for observer in env.members.observers(node, |_| false) {
             linked.entry(node).or_default().insert(observer);

@@ -10,9 +10,9 @@ use crate::engine::env::link::{ConnectionId, Phase};
 use crate::engine::env::peer::Peer;
 use crate::engine::{Output, Way};
 use crate::id::{Life, LinkId, NodeId};
+use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::wire::{Piped, Route};
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
@@ -27,8 +27,8 @@ const MAX_OPENING: usize = 64;
 /// All tunnels that end at this node.
 #[derive(Debug, Default)]
 pub(crate) struct Tunnels {
-    pub(crate) by_link: BTreeMap<LinkId, Tunnel>,
-    pub(crate) by_connection: BTreeMap<ConnectionId, LinkId>,
+    pub(crate) by_link: SortedMap<LinkId, Tunnel>,
+    pub(crate) by_connection: SortedMap<ConnectionId, LinkId>,
     /// The tunnel that was served last, for round-robin scheduling.
     pub(crate) last_served: Option<LinkId>,
 }

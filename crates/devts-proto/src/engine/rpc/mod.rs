@@ -12,7 +12,7 @@ use super::{CallError, ChannelEnd, Outcome, Output, RequestError, Room, StateRef
 use crate::claim::Vector;
 use crate::id::{ChannelId, Life, LinkId, NodeId, RequestId};
 use crate::session::{Ended, Incoming, Lane, Session, SessionError};
-use alloc::collections::BTreeMap;
+use crate::sorted::SortedMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -52,7 +52,7 @@ pub(super) struct Rpc {
     pub(super) refuses_calls: bool,
     /// The schemas that this node announces outside its table of event types, such as the snapshot schema, by
     /// name.
-    pub(super) shapes: BTreeMap<String, String>,
+    pub(super) shapes: SortedMap<String, String>,
     /// A scratch buffer, kept to reuse its allocation.
     incoming: Vec<Incoming>,
 }

@@ -15,7 +15,8 @@ use crate::server::phase::Fault;
 use crate::storage::record::DiskId;
 use crate::support::logging::warn_throttled;
 use crate::support::stamp::Stamp;
-use std::collections::{BTreeMap, BTreeSet};
+use devts_proto::sorted::SortedMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::machine::divergence";
@@ -37,7 +38,7 @@ pub(in crate::server) struct Comparisons {
     /// The voters that have stopped because they differed from a majority, until they return or are replaced.
     stopped: BTreeSet<DiskId>,
     /// The running peers whose state has differed in their last comparison, with the command of that.
-    differing: BTreeMap<DiskId, u64>,
+    differing: SortedMap<DiskId, u64>,
     /// Since when this node has had a peer, and either commands that no comparison covers or a failed sample.
     waiting_since: Option<Duration>,
     /// The longest period during that wait. It shrinks whenever the slowest peer misses a poll.
@@ -166,7 +167,7 @@ impl Member {
 impl Known {
     /// Describes a difference that has not stopped this node.
     pub(in crate::server) fn difference(&self, common: &Common) -> Option<String> {
-        let differs = self.comparisons.differing.first_key_value().map(|(disk, index)| {
+        let differs = self.comparisons.differing.iter().next().map(|(disk, index)| {
             let peer = self.members.name(*disk);
             format!("its replicas differ after command {index}: see the log of {peer}")
         });

@@ -19,7 +19,7 @@ use crate::server::member::Member;
 use crate::storage::record::{Configuration, DiskId};
 use bytes::Bytes;
 use devts::membership::Life;
-use std::collections::BTreeMap;
+use devts_proto::sorted::SortedMap;
 use std::time::Duration;
 
 /// How long a failed node is expected back, even if a spare has taken its place in the Raft configuration.
@@ -39,7 +39,7 @@ pub(crate) enum Obstacle {
 #[derive(Debug, Default)]
 pub(crate) struct Upgrade {
     /// The disks of failed nodes, and until when each is expected back.
-    failed: BTreeMap<DiskId, Duration>,
+    failed: SortedMap<DiskId, Duration>,
     /// Since when all nodes have been present with the same new commands.
     complete_since: Option<Duration>,
 }

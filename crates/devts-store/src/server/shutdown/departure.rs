@@ -9,8 +9,9 @@ use crate::server::context::Cx;
 use crate::server::member::Member;
 use crate::storage::record::DiskId;
 use crate::support::logging::{log_line, with_store_name};
+use devts_proto::sorted::SortedMap;
 use log::Level;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::shutdown::departure";
@@ -27,7 +28,7 @@ pub(in crate::server) struct Departure {
     successors: BTreeSet<DiskId>,
     seen_since_signal: BTreeSet<DiskId>,
     /// When each disk was last present. Until the signal, entries expire after [`SAME_SHUTDOWN`].
-    last_seen: BTreeMap<DiskId, Duration>,
+    last_seen: SortedMap<DiskId, Duration>,
     last_quorum_at: Option<Duration>,
     signalled_at: Option<Duration>,
     /// Whether the handover has run out of time while the quorum depended on this node.

@@ -13,10 +13,10 @@ use crate::server::context::Handle;
 use crate::server::member::Member;
 use crate::support::attempt::{COMMIT_TIMEOUT, DEFAULT_GRACE};
 use devts::{Cluster, Event, NodeId};
+use devts_proto::sorted::{SortedMap, SortedSet};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const POLL: Duration = Duration::from_millis(50);
@@ -72,7 +72,7 @@ impl Activity {
 
 impl Member {
     /// Returns whether this node is a voter, and the peers in `staying` do not form a quorum without it.
-    fn is_vote_needed(&self, staying: &BTreeSet<NodeId>) -> bool {
+    fn is_vote_needed(&self, staying: &SortedSet<NodeId>) -> bool {
         let stays = |disk| self.known.members.node(disk).is_some_and(|peer| staying.contains(&peer));
         self.replica.voters().voters.contains(&self.known.me) && !self.replica.is_quorum(stays)
     }
@@ -82,7 +82,7 @@ impl Member {
 /// passed.
 pub(super) async fn support_peers(node: &Handle, signalled_at: Duration, requested_at: Duration) {
     // A peer that is too busy to respond in time is judged by its last response.
-    let mut activities = BTreeMap::<NodeId, Activity>::new();
+    let mut activities = SortedMap::<NodeId, Activity>::new();
     while let Some(peers) = dependent_peers(node).await {
         let query = async |peer: &NodeId| {
             Some((*peer, node.request(*peer, ActivityRequest {}).timeout(REQUEST_TIMEOUT).await.ok()?))
@@ -96,7 +96,7 @@ pub(super) async fn support_peers(node: &Handle, signalled_at: Duration, request
             return;
         }
         let stays = |peer: &NodeId| activities.get(peer).is_some_and(|activity| !activity.has_finished);
-        let staying: BTreeSet<NodeId> = peers.into_iter().filter(stays).collect();
+        let staying: SortedSet<NodeId> = peers.into_iter().filter(stays).collect();
         let is_needed = move |server: &mut Server, _: &mut _| {
             server.phase.member().is_some_and(|member| member.is_vote_needed(&staying))
         };
@@ -111,7 +111,7 @@ pub(super) async fn support_peers(node: &Handle, signalled_at: Duration, request
 async fn dependent_peers(node: &Handle) -> Option<Vec<NodeId>> {
     let find = |server: &mut Server, _: &mut _| {
         let member = server.phase.member()?;
-        let matters = member.is_quorum_present() && member.is_vote_needed(&BTreeSet::new());
+        let matters = member.is_quorum_present() && member.is_vote_needed(&SortedSet::new());
         matters.then(|| member.known.members.nodes().collect())
     };
     query_in_time(node, find).await?

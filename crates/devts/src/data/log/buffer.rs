@@ -6,7 +6,8 @@ use crate::sync::oneshot::Sender;
 use crate::sync::waiters::Waiters;
 use devts_proto::Life;
 use devts_proto::claim::TypeEntry;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use devts_proto::sorted::{SortedMap, SortedSet};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// No handler starts while this many bytes are buffered. This limit, the most that one handler can emit and
@@ -79,9 +80,9 @@ pub(super) struct Buffer {
     pub(super) types: TypeTables,
     /// How many types of each peer have been recorded since the last checkpoint was started. Types are
     /// recorded lazily, because most peers never emit an event.
-    pub(super) peer_types_written: BTreeMap<Life, usize>,
+    pub(super) peer_types_written: SortedMap<Life, usize>,
     /// The peers whose types are recorded although their events are not.
-    pub(super) kept_types: BTreeSet<Life>,
+    pub(super) kept_types: SortedSet<Life>,
     /// For each departed process, how long ago it left the cluster.
     pub(super) ended: Vec<(Life, Duration)>,
     pub(super) steps: Vec<Step>,

@@ -2,8 +2,8 @@
 //! occurrence of each kind is logged immediately, and repetitions are summarized once an hour.
 
 use crate::sync::lock;
+use devts_proto::sorted::SortedMap;
 use log::Level;
-use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ type Kind = (Level, &'static str, String);
 
 /// The problems of the last hour.
 #[derive(Debug, Default)]
-pub(crate) struct Problems(Mutex<BTreeMap<Kind, Repeated>>);
+pub(crate) struct Problems(Mutex<SortedMap<Kind, Repeated>>);
 
 /// The occurrences of one kind of problem since it was last logged.
 #[derive(Debug)]

@@ -5,8 +5,8 @@ use crate::message::backup::BackupResponse;
 use crate::node_core::Core;
 use crate::sync::lock;
 use bytes::Bytes;
+use devts_proto::sorted::SortedMap;
 use log::Level;
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub(super) struct Transfers(Arc<Mutex<State>>);
 #[derive(Default)]
 struct State {
     last_id: u64,
-    open: BTreeMap<u64, Transfer>,
+    open: SortedMap<u64, Transfer>,
 }
 
 struct Transfer {

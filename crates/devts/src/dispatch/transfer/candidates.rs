@@ -8,9 +8,9 @@ use crate::members::info::evict_for;
 use crate::members::member::Member;
 use crate::members::views::View;
 use crate::node_core::Core;
+use devts_proto::sorted::{SortedMap, SortedSet};
 use devts_proto::{Life, NodeId};
 use log::Level;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// After a gap the node tries up to this many donors.
@@ -27,16 +27,21 @@ pub(super) struct Candidates {
     core: Arc<Core>,
     /// The gap rank that each member has announced. An entry is removed once this node has tried that
     /// member's snapshot.
-    ranks: BTreeMap<NodeId, u64>,
+    ranks: SortedMap<NodeId, u64>,
     /// Members that have responded that they have no state.
-    stateless: BTreeSet<Life>,
+    stateless: SortedSet<Life>,
     /// Members whose state this node would decode incorrectly, with the reason.
-    mismatches: BTreeMap<Life, String>,
+    mismatches: SortedMap<Life, String>,
 }
 
 impl Candidates {
     pub(super) fn new(core: Arc<Core>) -> Candidates {
-        Candidates { core, ranks: BTreeMap::new(), stateless: BTreeSet::new(), mismatches: BTreeMap::new() }
+        Candidates {
+            core,
+            ranks: SortedMap::new(),
+            stateless: SortedSet::new(),
+            mismatches: SortedMap::new(),
+        }
     }
 
     /// Returns whether `life` is another member of the same kind that may have a state.

@@ -18,15 +18,15 @@ use crate::queues::outbox::Gate;
 use crate::sync::backoff::Backoff;
 use crate::unread::Unread;
 use devts_proto::Life;
+use devts_proto::sorted::SortedMap;
 use log::Level;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The delays after searches that have failed. They grow, because each search pauses the handlers.
 const DELAYS: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(60));
 
 pub(super) struct Generations {
-    of_peers: BTreeMap<Life, Generation>,
+    of_peers: SortedMap<Life, Generation>,
     announced: Generation,
     /// The earliest boot number among the origins of the first state that this process had. Like the number
     /// of a restore, it is a wall-clock time in microseconds.
@@ -40,7 +40,7 @@ pub(super) struct Generations {
 impl Default for Generations {
     fn default() -> Generations {
         Generations {
-            of_peers: BTreeMap::new(),
+            of_peers: SortedMap::new(),
             announced: Generation::default(),
             oldest_boot: None,
             has_searched: false,

@@ -10,7 +10,7 @@ use crate::queues::outbox::Gate;
 use crate::sync::backoff::Backoff;
 use crate::unread::UnreadRank;
 use devts_proto::Life;
-use std::collections::{BTreeMap, BTreeSet};
+use devts_proto::sorted::{SortedMap, SortedSet};
 use std::time::Duration;
 
 const DELAYS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
@@ -18,10 +18,10 @@ const DELAYS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs
 pub(super) struct Repairs {
     pub(super) own_rank: UnreadRank,
     /// The ranks that members have announced. A member that has always been complete announces none.
-    ranks: BTreeMap<Life, UnreadRank>,
+    ranks: SortedMap<Life, UnreadRank>,
     /// The members whose state this binary can neither read in full nor merge.
-    pub(super) too_new: BTreeSet<Life>,
-    asked: BTreeMap<Life, Requests>,
+    pub(super) too_new: SortedSet<Life>,
+    asked: SortedMap<Life, Requests>,
     /// The replicas at the last check. A change is a step of a deployment, and restarts the delays.
     replicas: Vec<Life>,
     delays: Backoff,
@@ -40,9 +40,9 @@ impl Repairs {
     pub(super) fn new() -> Repairs {
         Repairs {
             own_rank: UnreadRank::default(),
-            ranks: BTreeMap::new(),
-            too_new: BTreeSet::new(),
-            asked: BTreeMap::new(),
+            ranks: SortedMap::new(),
+            too_new: SortedSet::new(),
+            asked: SortedMap::new(),
             replicas: Vec::new(),
             delays: DELAYS,
             next: Duration::ZERO,

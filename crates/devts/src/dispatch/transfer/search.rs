@@ -3,8 +3,8 @@
 use crate::dispatch::Dispatch;
 use crate::event_set::{EventSet, Gap};
 use crate::members::views::View;
+use devts_proto::sorted::{SortedMap, SortedSet};
 use devts_proto::{Life, NodeId};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// What a search is for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,10 +27,10 @@ pub(super) struct Search {
     /// the state.
     pub(super) donors: Vec<Life>,
     /// The donors that have responded since the last retry delay.
-    pub(super) tried: BTreeSet<NodeId>,
+    pub(super) tried: SortedSet<NodeId>,
     /// The donor of each pending request, and whether it has timed out. After a timeout the node tries the
     /// next donor, but still accepts a late response for `join_timeout`.
-    pub(super) requests: BTreeMap<u64, (NodeId, bool)>,
+    pub(super) requests: SortedMap<u64, (NodeId, bool)>,
     /// The events that the node's own state contained before a snapshot first replaced it, or `None` if
     /// nothing has been restored. No handler has run since the restore.
     pub(super) replaced: Option<EventSet>,
@@ -109,7 +109,7 @@ impl Dispatch {
             _ => search.donors.retain(|life| candidates.may_be_donor(view, *life)),
         }
         if !self.has_state() {
-            let known: BTreeSet<Life> = search.donors.iter().copied().collect();
+            let known: SortedSet<Life> = search.donors.iter().copied().collect();
             search.donors.extend(self.further_donors(view).filter(|life| !known.contains(life)));
         }
         if search.has_restored() {

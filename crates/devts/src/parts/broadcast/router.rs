@@ -25,8 +25,8 @@ use crate::parts::value::Undecodable;
 use crate::traces::current_context;
 use devts_codec::encode::Codec;
 use devts_proto::Life;
+use devts_proto::sorted::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The count of `Lagged` when the number of missed messages is unknown.
@@ -61,13 +61,13 @@ pub(crate) struct Router {
     pub(crate) published: u64,
     congestion: Congestion,
     /// For each peer, the messages that were not sent to it, until an event that says so has been queued.
-    pub(crate) skipped: BTreeMap<Life, Skipped>,
+    pub(crate) skipped: SortedMap<Life, Skipped>,
     /// For each peer, the number up to which its messages were delivered or reported as missed.
-    positions: BTreeMap<Life, u64>,
+    positions: SortedMap<Life, u64>,
     /// The peers that have sent their final heartbeat, and are about to leave.
-    finished: BTreeSet<Life>,
+    finished: SortedSet<Life>,
     /// The guests among the keys of `positions` and `finished`.
-    guests: BTreeSet<Life>,
+    guests: SortedSet<Life>,
     /// The number of peers that failed and have not returned or been replaced.
     absent: usize,
     /// Whether this member has sent its own final heartbeat.

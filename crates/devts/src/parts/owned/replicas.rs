@@ -16,6 +16,7 @@ use crate::api::task::Task;
 use crate::parts::handle::{LOG_TARGET, PartHandle};
 use crate::toolkit::warn_throttled;
 use devts_proto::Life;
+use devts_proto::sorted::SortedMap;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -27,7 +28,7 @@ const PENDING_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Replicas {
-    by_owner: BTreeMap<Life, Replica>,
+    by_owner: SortedMap<Life, Replica>,
     pub(super) repairs: u64,
 }
 

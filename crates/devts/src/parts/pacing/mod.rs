@@ -19,9 +19,10 @@ use crate::sync::lock;
 use crate::sync::scope::{Scope, untraced};
 use crate::toolkit::poll_detached;
 use devts_codec::encode::Codec;
+use devts_proto::sorted::SortedMap;
 use devts_proto::{Life, NodeId};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::time::Duration;
 use window::Window;
@@ -50,7 +51,7 @@ impl Event for Probe {
 /// The backlog for each peer. Events are sent under this lock, because both turns and the tasks that await
 /// probes send them, and their order must be kept.
 #[derive(Default)]
-pub(super) struct Backlogs(Mutex<BTreeMap<Life, Backlog>>);
+pub(super) struct Backlogs(Mutex<SortedMap<Life, Backlog>>);
 
 #[derive(Default)]
 struct Backlog {

@@ -8,8 +8,8 @@ use crate::engine::env::Env;
 use crate::engine::env::link::Link;
 use crate::engine::events::topology::topology;
 use crate::id::{Life, NodeId};
+use crate::sorted::SortedMap;
 use crate::time::Instant;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -31,7 +31,7 @@ struct Detached {
 
 /// The disconnected receivers of each origin. A node occurs at most once per origin.
 #[derive(Debug, Default)]
-pub(super) struct DetachedReceivers(BTreeMap<Life, Vec<Detached>>);
+pub(super) struct DetachedReceivers(SortedMap<Life, Vec<Detached>>);
 
 impl DetachedReceivers {
     /// Records that `node` has the events of `origin` up to `seq`, while this node has them up to `position`.

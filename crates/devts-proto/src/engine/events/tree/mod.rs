@@ -19,9 +19,9 @@ use crate::engine::env::receivers::Subtree;
 use crate::engine::env::{Env, gossip};
 use crate::history::{Cursor, History};
 use crate::id::{Life, LinkId};
+use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::wire::Frame;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 use detached::DetachedReceivers;
@@ -35,11 +35,11 @@ const GRAFT_AFTER: Duration = Duration::from_secs(1);
 /// peers whose link has a send cursor for the origin.
 #[derive(Debug)]
 pub(crate) struct BroadcastTree {
-    parents: BTreeMap<Life, Parent>,
+    parents: SortedMap<Life, Parent>,
     /// The deadline for announcing new positions to the neighbours.
     announce_at: Instant,
     /// The origins whose events have not reached all receivers below this node.
-    outstanding: BTreeMap<Life, Outstanding>,
+    outstanding: SortedMap<Life, Outstanding>,
     detached: DetachedReceivers,
 }
 
@@ -88,9 +88,9 @@ impl Parent {
 impl BroadcastTree {
     pub(super) fn new() -> BroadcastTree {
         BroadcastTree {
-            parents: BTreeMap::new(),
+            parents: SortedMap::new(),
             announce_at: Instant::NEVER,
-            outstanding: BTreeMap::new(),
+            outstanding: SortedMap::new(),
             detached: DetachedReceivers::default(),
         }
     }
