@@ -50,6 +50,20 @@ pub trait Disk: Send + Sync + Debug + 'static {
     fn directory_path(&self) -> Option<&Path> {
         None
     }
+    /// Measures the volume that holds the directory. A store uses that to stop growing before the volume is
+    /// full. The default is `None`, which means that the size is unknown or unlimited.
+    fn space(&self) -> Option<Space> {
+        None
+    }
+}
+
+/// The size of a volume and its free space, in bytes. See [`Disk::space`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Space {
+    /// The size of the volume.
+    pub total: u64,
+    /// How much more an unprivileged process can write.
+    pub available: u64,
 }
 
 /// A guard that releases a file lock when dropped.
@@ -181,6 +195,15 @@ impl Directory {
 impl Disk for Directory {
     fn directory_path(&self) -> Option<&Path> {
         Some(&self.path)
+    }
+
+    #[cfg(unix)]
+    fn space(&self) -> Option<Space> {
+        let volume = rustix::fs::statvfs(&self.path).ok()?;
+        let total = volume.f_blocks.saturating_mul(volume.f_frsize);
+        let available = volume.f_bavail.saturating_mul(volume.f_frsize);
+        // A file system without a size, such as an unlimited tmpfs, reports no blocks at all.
+        (total > 0).then_some(Space { total, available })
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn File>> {

@@ -49,6 +49,12 @@ impl devts_rt::Disk for Folder {
         self.disk.sync()
     }
 
+    fn space(&self) -> Option<devts_rt::Space> {
+        let state = self.disk.lock();
+        let total = state.limit()?;
+        Some(devts_rt::Space { total, available: total.saturating_sub(state.used()) })
+    }
+
     fn lock(&self, name: &str) -> io::Result<devts_rt::Lock> {
         let disk = self.disk.clone();
         let path = self.path(name);
