@@ -266,9 +266,7 @@ impl World {
                     voters.iter().copied().filter(|id| Some(*id) != leaves).chain([joins]).collect();
                 let learners =
                     (1..=MACHINES).filter(|id| !voters.contains(id) && !new_voters.contains(id)).collect();
-                if new_voters.len() > 1 {
-                    replica.propose_config(&Configuration { voters, new_voters, learners });
-                }
+                replica.propose_config(&Configuration { voters, new_voters, learners });
             }
             _ => {}
         }

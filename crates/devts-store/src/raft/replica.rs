@@ -275,11 +275,7 @@ impl Replica {
     /// Returns whether the disks that satisfy `has` form a quorum. During joint consensus, that takes a
     /// majority of both the old and the new voters.
     pub(crate) fn is_quorum(&self, has: impl Fn(DiskId) -> bool) -> bool {
-        let config = self.raft.config();
-        let majority = |set: &BTreeSet<noraft::NodeId>| {
-            set.is_empty() || set.iter().filter(|id| has(id.get())).count() > set.len() / 2
-        };
-        majority(&config.voters) && majority(&config.new_voters)
+        is_quorum_of(self.raft.config(), has)
     }
 
     // ---- input ----
@@ -333,6 +329,7 @@ impl Replica {
                 return Ok(None);
             }
             Body::RequestVote { last } => {
+                let last = if self.is_log_of_successor(last) { self.last() } else { last };
                 Message::RequestVoteCall { from, term, last_position: to_core(last) }
             }
             Body::RequestVoteResponse { granted } => {
@@ -455,10 +452,18 @@ impl Replica {
     }
 }
 
+fn is_quorum_of(config: &ClusterConfig, has: impl Fn(DiskId) -> bool) -> bool {
+    let majority = |set: &BTreeSet<noraft::NodeId>| {
+        set.is_empty() || set.iter().filter(|id| has(id.get())).count() > set.len() / 2
+    };
+    majority(&config.voters) && majority(&config.new_voters)
+}
+
 mod apply;
 mod broadcasts;
 mod checkpoint;
 mod damage;
+mod handover;
 mod heartbeat;
 mod lagging;
 mod messages;

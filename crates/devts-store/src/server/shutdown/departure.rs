@@ -82,8 +82,8 @@ impl Departure {
         let Member { replica, known, .. } = member;
         let signalled_at = self.signalled_at.unwrap_or(cx.now());
         let had_quorum = self.last_quorum_at.is_some_and(|at| signalled_at < at + RECENT);
-        let can_hand_over =
-            member.accepts_calls() || (had_quorum && self.has_successor_without_vote(member, cx));
+        let has_successor = replica.has_unfinished_change() || self.has_successor_without_vote(member, cx);
+        let can_hand_over = member.accepts_calls() || (had_quorum && has_successor);
         let may_be_voter = replica.is_voter(known.me) || !replica.are_voters_stable();
         !known.is_superseded()
             && can_hand_over

@@ -85,8 +85,8 @@ impl Member {
     /// Returns whether the other voters that stay, and are able to vote, form a quorum.
     pub(super) fn keeps_quorum_without(&self, leaving: DiskId, cx: &Cx) -> bool {
         let staying = self.staying();
-        self.replica
-            .is_quorum(|disk| disk != leaving && staying.contains(&disk) && !self.is_stalled(disk, cx.now()))
+        let can_vote = |disk| disk != leaving && staying.contains(&disk) && !self.is_stalled(disk, cx.now());
+        self.replica.is_quorum_for_all(can_vote)
     }
 
     /// Returns the vote that has to move. Returns `None` if no voter is leaving, or if the nodes that stay
