@@ -4,8 +4,8 @@
 //! this crate, and not in each program.
 
 use crate::raft::message::{
-    ClientRequest, ClientResponse, Hello, Introduction, LeadershipQuery, NewerLogQuery, ProposalPosition,
-    ProposeInTerm, Refusal, WaitForApplied,
+    ClientRequest, ClientResponse, FollowerQuery, Hello, Introduction, LeadershipQuery, NewerLogQuery,
+    ProposalPosition, ProposeInTerm, Refusal, WaitForApplied,
 };
 use crate::raft::placement::Placement;
 use crate::remote::backup::{BackupRequest, StaleBackupRequest};
@@ -63,6 +63,7 @@ fn leadership(table: &mut Table) {
     table.on_deferred(Server::on_yield_request);
     table.on_deferred(|_, request: LeadRequest, reply, cx| request.respond(reply, cx));
     table.on(|server, _: LeadershipQuery, cx| server.still_leads(cx));
+    table.on_deferred(|server, _: FollowerQuery, reply, cx| server.on_follower_query(reply, cx));
     table.on(|server, NewerLogQuery { last }, cx| server.should_lead(last, cx.now()));
 }
 

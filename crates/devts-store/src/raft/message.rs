@@ -137,7 +137,13 @@ pub(crate) enum Refusal {
 #[event("raft-store.leads", reply = bool, background)]
 pub(crate) struct LeadershipQuery;
 
-/// Queries whether a voter has a log that is more recent than `last`, and is able to lead.
+/// Queries whether a voter leads a quorum, or follows a leader that still does.
+#[derive(Clone, Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.follows", reply = bool, background)]
+pub(crate) struct FollowerQuery;
+
+/// Queries whether a voter has a log that is more recent than `last`, and is able to lead. The sender then
+/// defers to that voter, because its own disk may have lost data or be an old copy.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.further", reply = bool, background)]
 pub(crate) struct NewerLogQuery {

@@ -1,27 +1,19 @@
-//! Leader election. A node defers to a reachable peer with a more recent log, because its own disk may have
-//! lost data or be an old copy.
+//! When a node starts an election. A [pre-vote](super::pre_vote) precedes its campaign.
 
-use super::Server;
 use super::common::Common;
 use super::context::Cx;
-use super::leader_feed::Contact;
 use super::member::Member;
-use crate::raft::message::{LeadershipQuery, NewerLogQuery};
 use crate::raft::timer::{ELECTION, HEARTBEAT};
 use crate::storage::journal::JournalState;
-use crate::storage::record::{Configuration, DiskId, Position};
+use crate::storage::record::DiskId;
 use crate::support::logging::{log_line, warn_throttled};
 use crate::support::network::scale_timeout;
 use devts::NodeId;
-use futures_util::future::{join, join_all};
 use log::Level;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::election";
 
-/// A leader reports that it still leads if a quorum has confirmed it within this time. It is also the timeout
-/// for the queries before an election.
-const CONFIRMED: Duration = Duration::from_millis(500);
 /// After the leader has left the view, the voters campaign one after the other, this far apart, to avoid a
 /// split vote.
 const CAMPAIGN_STAGGER: Duration = Duration::from_millis(200);
@@ -31,26 +23,6 @@ const STEP_DOWN: Duration = Duration::from_millis(50);
 /// Adapts the timeout of a round trip on an idle local network to this network and to the load.
 pub(super) fn adapt_timeout(timeout: Duration, common: &Common, cx: &Cx) -> Duration {
     scale_timeout(cx, timeout) + common.lateness.per_round_trip()
-}
-
-impl Server {
-    /// Responds to a [`LeadershipQuery`].
-    pub(crate) fn still_leads(&self, cx: &Cx) -> bool {
-        let within = adapt_timeout(CONFIRMED, &self.common, cx);
-        self.phase.member().is_some_and(|member| member.is_followed(&self.common, cx.now(), within))
-    }
-
-    /// Responds to a [`NewerLogQuery`]: returns whether this node is able to lead, and has a more recent log
-    /// than a candidate whose log ends at `last`.
-    pub(crate) fn should_lead(&self, last: Position, now: Duration) -> bool {
-        self.phase.member().is_some_and(|member| {
-            !member.is_journal_full()
-                && !member.may_disk_hang(now)
-                && member.is_quorum_present()
-                && member.replica.voters().voters.contains(&member.known.me)
-                && member.replica.last() > last
-        })
-    }
 }
 
 impl Member {
@@ -139,50 +111,13 @@ impl Member {
         // A node that is missing committed entries cannot win. On a slow link, the heartbeats are queued
         // behind those entries, and deposing the leader would only restart their transfer.
         if !self.awaits_entries(cx.now()) && self.may_campaign() {
-            self.query_then_campaign(common, cx);
+            self.start_pre_vote(common, cx);
         }
     }
 
     /// Returns whether committed entries that this node is missing may still be on their way.
     pub(super) fn awaits_entries(&self, now: Duration) -> bool {
         self.replica.is_missing_commits() && self.timer.awaits_entries(now)
-    }
-
-    /// Queries the peers first, similar to Raft's PreVote. The node does not campaign if the leader responds
-    /// that it still leads, because a pause of this node or a large message may merely have delayed the
-    /// heartbeats.
-    fn query_then_campaign(&self, common: &Common, cx: &Cx) {
-        let node = cx.handle();
-        let leader = self.leader(cx.id());
-        let timeout = adapt_timeout(CONFIRMED, common, cx);
-        let deadline = self.timer.deadline();
-        let last = self.replica.last();
-        let term = self.replica.term();
-        let Configuration { voters, new_voters, .. } = self.replica.voters();
-        let voters: Vec<NodeId> =
-            voters.union(&new_voters).filter_map(|disk| self.known.members.node(*disk)).collect();
-        let queries = async move {
-            let has_newer_log =
-                voters.iter().map(|to| node.request(*to, NewerLogQuery { last }).timeout(timeout));
-            let leads = async {
-                let Some(leader) = leader else { return false };
-                node.request(leader, LeadershipQuery).timeout(timeout).await == Ok(true)
-            };
-            let (leads, has_newer_log) = join(leads, join_all(has_newer_log)).await;
-            (leads, has_newer_log.contains(&Ok(true)))
-        };
-        self.then(cx, queries, move |member, common, cx, (leads, is_behind)| {
-            if leads && member.replica.term() == term {
-                member.leader_contact = Some(Contact { term, at: cx.now() });
-            }
-            // If the deadline has moved during the queries, a heartbeat arrived or the leader left.
-            let is_silent = member.timer.deadline() == deadline;
-            if is_silent && !leads && member.timer.should_campaign(is_behind) {
-                member.replica.on_timeout();
-                member.advance(common, cx)?;
-            }
-            Ok(())
-        });
     }
 
     /// Describes the wait for the founder, if this node may not lead yet. Only the founder has the initial

@@ -41,6 +41,7 @@ mod persistence;
 mod phase;
 pub(crate) mod pieces;
 mod polled;
+mod pre_vote;
 mod quorum;
 mod readiness;
 mod requests;
