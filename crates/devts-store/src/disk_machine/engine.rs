@@ -5,10 +5,12 @@ use super::batch::Batch;
 use super::erased::{AnyDiskMachine, Undecodable, describe};
 use super::image::{FRAMING, Image, ImageReader};
 use super::position::FilePosition;
-use super::scan::Scan;
+use super::scan::{Scan, add_to_digest};
 use super::snapshot::Snapshot;
 use crate::machine::erased::AnyReply;
 use crate::machine::format::{catch, guard, panicked};
+use crate::raft::placement::InitialFiles;
+use crate::storage::activity::Activity;
 use crate::storage::record::DiskId;
 use crate::triage::Triage;
 use bytes::Bytes;
@@ -20,9 +22,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 const READ_BUFFER: usize = 64 << 10;
-/// How much of a snapshot is read to measure it. That distinguishes a database from new files, and keeps the
-/// start quick.
-const MEASURED_BYTES: u64 = 4 << 20;
 /// The founder in the position of files that a trial has installed. No disk has this id.
 const TRIAL: DiskId = 0;
 
@@ -90,30 +89,51 @@ impl Engine {
         Ok(())
     }
 
-    /// Returns the approximate size of an image of the files.
+    /// Describes files that contain no command. An import is read whole, which `activity` reports.
     ///
     /// A failure before the first record leaves the node running if the files [may be new](may_be_new). Any
     /// other failure stops it, because the files may have data to import.
-    pub(crate) fn measure(&mut self) -> Outcome<Result<u64, Postponed>> {
-        let mut size = 0;
-        let outcome = self.add_size_of_image(&mut size);
-        self.has_records |= size > 0;
+    pub(crate) fn measure(&mut self, activity: &Activity) -> Outcome<Result<InitialFiles, Postponed>> {
+        let is_trial = self.files.applied.founder == Some(TRIAL);
+        let is_import = !is_trial && self.machine.is_import().map_err(failed("is_import"))?;
+        let mut files = InitialFiles { is_import, ..InitialFiles::default() };
+        let outcome = self.add_start_of_image(&mut files);
+        self.has_records |= files.size > 0;
         match outcome {
-            Ok(()) => Ok(Ok(size)),
-            Err(error) if size == 0 && may_be_new(&error) => Ok(Err(Postponed(failed("snapshot")(error)))),
+            Ok(()) if is_import => Ok(Ok(InitialFiles { digest: self.digest(activity)?, ..files })),
+            Ok(()) => Ok(Ok(files)),
+            Err(error) if files.size == 0 && !is_import && may_be_new(&error) => {
+                Ok(Err(Postponed(failed("snapshot")(error))))
+            }
             Err(error) => Err(failed("snapshot")(error)),
         }
     }
 
-    /// Counts the first records of a snapshot, and trusts the machine's estimate for a larger one.
-    fn add_size_of_image(&mut self, size: &mut u64) -> Result<(), Error> {
+    /// Reads the first records of a snapshot, and trusts the machine's estimate for the size of a larger one.
+    fn add_start_of_image(&mut self, files: &mut InitialFiles) -> Result<(), Error> {
         let mut snapshot = self.machine.snapshot()?;
-        while *size < MEASURED_BYTES {
+        while files.size < InitialFiles::MEASURED {
             let Some(record) = snapshot.next().transpose()? else { return Ok(()) };
-            *size += (record.len() + FRAMING) as u64;
+            files.size += (record.len() + FRAMING) as u64;
+            files.digest = add_to_digest(files.digest, &record);
         }
-        *size = MEASURED_BYTES.max(snapshot.estimated_size.unwrap_or(0));
+        files.size = InitialFiles::MEASURED.max(snapshot.estimated_size.unwrap_or(0));
         Ok(())
+    }
+
+    /// Hashes the whole state, as far as possible regardless of its layout in the files.
+    fn digest(&mut self, activity: &Activity) -> Outcome<u64> {
+        let (method, records) = match self.machine.snapshot_to_compare().transpose() {
+            Some(pinned) => ("snapshot_to_compare", pinned.map(|(_, records)| records)),
+            None => ("snapshot", self.machine.snapshot()),
+        };
+        let mut digest = 0;
+        for record in records.map_err(failed(method))? {
+            let record = record.map_err(failed(method))?;
+            activity.add(record.len());
+            digest = add_to_digest(digest, &record);
+        }
+        Ok(digest)
     }
 
     /// Makes the present files the initial state of the store of `founder`, or else of no store.

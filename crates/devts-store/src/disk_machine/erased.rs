@@ -18,6 +18,7 @@ pub(crate) trait AnyDiskMachine: Send {
     fn snapshot(&mut self) -> Result<Snapshot>;
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result;
     fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>>;
+    fn is_import(&mut self) -> Result<bool>;
 }
 
 /// The error of a batch that has not reached the machine, because this binary does not know a command in it.
@@ -63,6 +64,10 @@ impl<D: DiskMachine> AnyDiskMachine for D {
 
     fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
         DiskMachine::snapshot_to_compare(self)
+    }
+
+    fn is_import(&mut self) -> Result<bool> {
+        DiskMachine::is_import(self)
     }
 }
 

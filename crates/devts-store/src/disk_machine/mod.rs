@@ -150,6 +150,37 @@ pub trait DiskMachine: Send + 'static {
         Ok(None)
     }
 
+    /// Returns whether the files hold a database to import, rather than being new. The default is `false`.
+    ///
+    /// A node asks when it starts with files that contain no command. Go by the data and not by the position,
+    /// which an interrupted first start can leave behind. An error keeps the node from starting.
+    ///
+    /// A store is founded from a declared import, whatever the size of the other nodes' files. If several
+    /// nodes declare one, the store compares them with
+    /// [`snapshot_to_compare`](DiskMachine::snapshot_to_compare), or else with `snapshot`. While they differ,
+    /// it does not start, unless only one of them may [bootstrap](devts::Builder::bootstrap). Without a
+    /// declaration, the files with the largest snapshot win, **even if they are outdated**.
+    fn is_import(&mut self) -> Result<bool> {
+        Ok(false)
+    }
+
+    /// Returns whether a command only removes data. The default is `false`.
+    ///
+    /// While the volumes of the store are nearly full, all other commands fail with
+    /// [`StorageFull`](crate::StoreError::StorageFull). Applying such a command must need little space.
+    fn makes_room(_command: &Self::Command) -> bool {
+        false
+    }
+
+    /// Returns how many bytes the engine can add without growing its files. The default is 0.
+    ///
+    /// Implement it if the files do not shrink when data is removed. Otherwise a store whose volumes are
+    /// nearly full keeps refusing commands after a deletion. The store calls it only when space is short,
+    /// about once a second.
+    fn reusable_bytes(&mut self) -> Result<u64> {
+        Ok(0)
+    }
+
     /// Encodes the reply to a command from [`RemoteStore::apply`](crate::RemoteStore::apply). By default,
     /// such a caller receives no bytes.
     fn encode_reply(_reply: Self::Reply) -> Vec<u8> {

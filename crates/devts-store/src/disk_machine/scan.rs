@@ -15,6 +15,10 @@ const STEP_BYTES: usize = 4 << 20;
 /// The size that is charged per record in addition to its length.
 const OVERHEAD: usize = 64;
 
+pub(super) fn add_to_digest(digest: u64, record: &[u8]) -> u64 {
+    digest.wrapping_add(SipHasher13::new().hash(record))
+}
+
 /// A pinned state. Reading and dropping it both run the user's code, and may block.
 pub(crate) struct Scan {
     tag: u32,
@@ -41,7 +45,7 @@ impl Scan {
                     let digest = Digest { content: self.sum, order: self.sum };
                     return Ok(Step::Finished(Sample { digest, is_served: true, tag: self.tag }));
                 };
-                self.sum = self.sum.wrapping_add(SipHasher13::new().hash(&record));
+                self.sum = add_to_digest(self.sum, &record);
                 bytes += record.len() + OVERHEAD;
             }
             Ok(Step::Unfinished(self))

@@ -72,9 +72,8 @@ impl Members {
         self.placements.get(&disk).is_some_and(|placement| placement.never_votes)
     }
 
-    /// See [`Placement::initial_size`].
-    pub(crate) fn initial_size(&self, disk: DiskId) -> Option<u64> {
-        self.placements.get(&disk)?.initial_size
+    pub(crate) fn placement(&self, disk: DiskId) -> Placement {
+        self.placements.get(&disk).cloned().unwrap_or_default()
     }
 
     pub(crate) fn set_stopping(&mut self, node: NodeId, disk: DiskId, now: Duration) {

@@ -1,23 +1,59 @@
-//! The placement of a node: its configured zone, and whether it may vote.
+//! The placement of a node: its configured zone, whether it may vote, and what it offers to a first start.
 
 use devts::Cluster;
 use serde::{Deserialize, Serialize};
 
-/// The default is that of a node without settings.
+/// The default is that of a member without settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Placement {
     pub(crate) zone: Option<String>,
     pub(crate) never_votes: bool,
-    /// The size of the database in the files of a blank non-voter. The founder compares it with its own, so
-    /// that an empty store does not replace an import.
-    pub(crate) initial_size: Option<u64>,
+    /// Whether the disk is blank, and its node permits a store without a backup. 0.1.3 does not report this, and
+    /// must not count as permitting one.
+    pub(crate) may_bootstrap: bool,
+    /// The [`InitialFiles`] of a blank disk. The fields are separate because 0.1.3 knows the size.
+    initial_size: Option<u64>,
+    initial_digest: u64,
+    is_import: bool,
+}
+
+/// The files of a disk machine that contain no command, and so could become the initial state of a store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct InitialFiles {
+    /// The approximate size of their image.
+    pub(crate) size: u64,
+    /// Covers all records of an import. Of other files it covers only the first [`InitialFiles::MEASURED`] bytes.
+    pub(crate) digest: u64,
+    /// Whether the machine has declared them as a database to import.
+    pub(crate) is_import: bool,
+}
+
+impl InitialFiles {
+    /// How much of a snapshot is read to measure it. That distinguishes a database from new files, and keeps
+    /// the start quick.
+    pub(crate) const MEASURED: u64 = 4 << 20;
 }
 
 impl Placement {
-    pub(crate) fn of(node: &Cluster, initial_size: Option<u64>) -> Placement {
-        let never_votes = !node.may_vote();
-        let initial_size = initial_size.filter(|_| never_votes);
-        Placement { zone: node.zone().map(String::from), never_votes, initial_size }
+    pub(crate) fn of_member(node: &Cluster) -> Placement {
+        Placement {
+            zone: node.zone().map(String::from),
+            never_votes: !node.may_vote(),
+            ..Placement::default()
+        }
+    }
+
+    /// Adds what a blank disk offers.
+    pub(crate) fn offering(self, may_bootstrap: bool, files: Option<InitialFiles>) -> Placement {
+        let InitialFiles { digest, is_import, .. } = files.unwrap_or_default();
+        let initial_size = files.map(|files| files.size);
+        Placement { may_bootstrap, initial_size, initial_digest: digest, is_import, ..self }
+    }
+
+    /// A node without such files counts as having empty ones.
+    pub(crate) fn files(&self) -> InitialFiles {
+        let size = self.initial_size.unwrap_or(0);
+        InitialFiles { size, digest: self.initial_digest, is_import: self.is_import }
     }
 }

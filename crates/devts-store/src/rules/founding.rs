@@ -1,7 +1,7 @@
 //! Who founds a store, and which stores a blank disk stays out of.
 //!
 //! The lowest disk id that may vote is the founder, and [`disk_id`](super::disk_id) gives the lowest ids to
-//! the disks that have data.
+//! the disks that have data. [`initial_state`](super::initial_state) can still keep it from founding the store.
 
 use crate::storage::backup::MAX_DISK_ID;
 use crate::storage::record::DiskId;
@@ -23,8 +23,6 @@ pub(crate) struct Census {
     pub(crate) blank: BTreeSet<DiskId>,
     /// The blank disks that never vote.
     pub(crate) non_voters: BTreeSet<DiskId>,
-    /// Whether founding the store from this node would discard a non-voter's backup or larger database.
-    pub(crate) is_data_on_non_voter: bool,
     /// How long the blank disks have been the same.
     pub(crate) unchanged_for: Duration,
     /// Whether every peer reports the same blank disks.
@@ -42,7 +40,7 @@ impl Census {
         let count = candidates.len();
         let is_complete = count == self.expected || (count > self.expected && self.unchanged_for >= STABLE);
         let are_all_blank = self.blank.len() == self.nodes;
-        let is_founder = candidates.first() == Some(&self.me) && !self.is_data_on_non_voter;
+        let is_founder = candidates.first() == Some(&self.me);
         (is_complete && are_all_blank && self.is_agreed && is_founder)
             .then(|| candidates.into_iter().take(self.expected).collect())
     }
@@ -68,7 +66,6 @@ mod tests {
             nodes: 3,
             blank: [1, 2, 3].into(),
             non_voters: [].into(),
-            is_data_on_non_voter: false,
             unchanged_for: Duration::ZERO,
             is_agreed: true,
         }
@@ -101,8 +98,7 @@ mod tests {
         let four = Census { nodes: 4, blank: [1, 2, 3, 4].into(), ..three.clone() };
         assert_eq!(Census { me: 2, ..three }.founders(), None);
         assert_eq!(four.founders(), None);
-        assert_eq!(Census { me: 2, ..four.clone() }.founders(), Some([2, 3, 4].into()));
-        assert_eq!(Census { me: 2, is_data_on_non_voter: true, ..four }.founders(), None);
+        assert_eq!(Census { me: 2, ..four }.founders(), Some([2, 3, 4].into()));
     }
 
     #[test]

@@ -7,6 +7,7 @@ pub(crate) mod comparison;
 pub(crate) mod disk_id;
 pub(crate) mod files;
 pub(crate) mod founding;
+pub(crate) mod initial_state;
 pub(crate) mod lag;
 pub(crate) mod rival;
 pub(crate) mod stuck;

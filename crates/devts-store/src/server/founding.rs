@@ -1,19 +1,27 @@
 //! How a node with a blank disk founds a store or joins one. [`rules::founding`](crate::rules::founding)
-//! decides which node is the founder.
+//! decides which node is the founder, and [`rules::initial_state`](crate::rules::initial_state) whether it has the
+//! right data.
 
 use super::Server;
 use super::common::Common;
 use super::context::Cx;
 use super::known::Known;
 use super::phase::{Backup, Blank, Fault, Phase};
+use crate::raft::placement::{InitialFiles, Placement};
 use crate::rules::founding::Census;
-use crate::storage::backup::MAX_DISK_ID;
+use crate::rules::initial_state::{Obstacle, Offers};
 use crate::storage::record::{DiskId, DurableState};
 use crate::support::logging::log_line;
+use devts::toolkit::format_size;
 use log::Level;
 use std::collections::BTreeSet;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::membership";
+
+const FORBIDDEN: &str = "no instance has the store's data, and an empty store is forbidden by \
+    DEVTS_BOOTSTRAP=never or DEVTS_START_ALONE. Start the instances that have the data, or restore a backup. If \
+    this release adds the store, as a first `Streams::start` does, or if it should start empty, deploy once \
+    without the variable";
 
 /// Whether the state machine is ready to be the initial state of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,21 +31,70 @@ pub(super) enum Founding {
     Prepared,
 }
 
+impl Common {
+    pub(super) fn may_bootstrap(&self, cx: &Cx) -> bool {
+        cx.may_bootstrap() || self.is_bootstrap_allowed
+    }
+
+    /// Returns the placement of this node while its disk is blank.
+    pub(super) fn offer(&self, cx: &Cx) -> Placement {
+        Placement::of_member(cx).offering(self.may_bootstrap(cx), self.host.initial_files())
+    }
+}
+
 impl Known {
-    /// Returns a blank non-voter whose backup or database would be lost if this node founded the store.
-    fn non_voter_with_data(&self, common: &Common) -> Option<DiskId> {
-        let has_more = |disk: DiskId| {
-            disk <= MAX_DISK_ID || self.members.initial_size(disk) > common.host.initial_size()
-        };
-        let mut blank = self.members.blank(self.me).into_iter();
-        let has_backup = self.me <= MAX_DISK_ID;
-        blank.find(|disk| !has_backup && self.members.never_votes(*disk) && has_more(*disk))
+    fn offers(&self, common: &Common, cx: &Cx) -> Offers {
+        let offer =
+            |disk| (disk, if disk == self.me { common.offer(cx) } else { self.members.placement(disk) });
+        Offers(self.members.blank(self.me).into_iter().map(offer).collect())
+    }
+
+    fn name(&self, disk: DiskId) -> String {
+        if disk == self.me { "this node".into() } else { self.members.name(disk) }
+    }
+
+    fn describe(&self, obstacle: Obstacle, offers: &Offers) -> String {
+        match obstacle {
+            Obstacle::Forbidden => FORBIDDEN.into(),
+            Obstacle::DataOnNonVoter(disk) => format!(
+                "{} has a backup or a database to import, but it is a non-voter and cannot found the store. Move \
+                 the data to an instance without DEVTS_VOTE=never, and restart both",
+                self.name(disk)
+            ),
+            Obstacle::ImportsDiffer => {
+                let describe = |(disk, offer): (&DiskId, &Placement)| {
+                    let InitialFiles { size, digest, .. } = offer.files();
+                    format!(
+                        "{} has {} with the digest {digest:016x}",
+                        self.name(*disk),
+                        format_size(size as usize)
+                    )
+                };
+                format!(
+                    "cannot found the store, because the databases to import differ: {}. To choose one, restart \
+                     the instances with DEVTS_BOOTSTRAP=never on all but the one that has it",
+                    Vec::from_iter(offers.imports().map(describe)).join(", ")
+                )
+            }
+        }
+    }
+
+    /// Warns if the files of this founder replace others, which may be more recent.
+    fn warn_of_outgrown_files(&self, offers: &Offers, cx: &Cx) {
+        let others = Vec::from_iter(offers.outgrown_by(self.me).map(|disk| self.name(disk)));
+        if !others.is_empty() {
+            let text = format!(
+                "founding the store from the files of this node, because they are the largest. They replace those \
+                 of {}. If one of those nodes had a more recent database, restore its file `replaced-import-*`",
+                others.join(" and ")
+            );
+            log_line(cx, Level::Warn, LOG_TARGET, text);
+        }
     }
 }
 
 impl Blank {
-    fn census(&mut self, nodes: usize, common: &Common, cx: &Cx) -> Census {
-        let is_data_on_non_voter = self.known.non_voter_with_data(common).is_some();
+    fn census(&mut self, nodes: usize, cx: &Cx) -> Census {
         let members = &mut self.known.members;
         let blank = members.blank(self.known.me);
         let now = cx.now();
@@ -47,7 +104,6 @@ impl Blank {
             nodes,
             unchanged_for: now - members.blank_since(&blank, now),
             non_voters: blank.iter().copied().filter(|disk| members.never_votes(*disk)).collect(),
-            is_data_on_non_voter,
             is_agreed: members.all_report(&blank),
             blank,
         }
@@ -73,14 +129,16 @@ impl Server {
     /// Bootstraps the store if this node is the founder. Otherwise returns a log message about what it is
     /// waiting for. `nodes` is the number of nodes of this kind in the view.
     pub(super) fn try_bootstrap(&mut self, nodes: usize, cx: &mut Cx) -> Option<String> {
-        let is_forbidden = self.is_bootstrap_forbidden(cx);
+        self.report_differing_imports(cx);
         let Phase::Blank(blank) = &mut self.phase else { return None };
-        let Some(founders) = blank.census(nodes, &self.common, cx).founders().filter(|_| !is_forbidden)
+        let offers = blank.known.offers(&self.common, cx);
+        let Some(founders) = blank.census(nodes, cx).founders().filter(|_| offers.obstacle().is_none())
         else {
             return Some(self.missing_store_reason(cx));
         };
         match blank.prepare_founding(&mut self.common, cx) {
             Ok(Founding::Prepared) => {
+                blank.known.warn_of_outgrown_files(&offers, cx);
                 let backup = blank.backup.take();
                 self.found_store(founders, backup, cx);
             }
@@ -119,15 +177,24 @@ impl Server {
         self.common.is_bootstrap_allowed = true;
     }
 
-    pub(super) fn may_bootstrap(&self, cx: &Cx) -> bool {
-        cx.may_bootstrap() || self.common.is_bootstrap_allowed
+    /// Describes the imports, if the first start has stopped because they differ.
+    ///
+    /// The node keeps running. If it exited, the remaining nodes might agree, or found an empty store.
+    pub(super) fn differing_imports(&self, cx: &Cx) -> Option<String> {
+        let Phase::Blank(blank) = &self.phase else { return None };
+        let offers = blank.known.offers(&self.common, cx);
+        let differ = offers.obstacle() == Some(Obstacle::ImportsDiffer) && !blank.known.members.knows_store();
+        differ.then(|| blank.known.describe(Obstacle::ImportsDiffer, &offers))
     }
 
-    /// Returns whether no node has a store, and this one has neither a backup nor permission to create one.
-    fn is_bootstrap_forbidden(&self, cx: &Cx) -> bool {
-        !self.may_bootstrap(cx)
-            && self.phase.is_blank_without_backup()
-            && !self.phase.known().members.knows_store()
+    fn report_differing_imports(&mut self, cx: &Cx) {
+        let text = self.differing_imports(cx);
+        if let Phase::Blank(blank) = &mut self.phase
+            && !std::mem::replace(&mut blank.has_reported_imports, text.is_some())
+            && let Some(text) = text
+        {
+            log_line(cx, Level::Error, LOG_TARGET, text);
+        }
     }
 
     /// Describes what a node without the store's data is waiting for.
@@ -151,26 +218,15 @@ impl Server {
         }
         let blank = known.members.blank(known.me);
         let found = blank.iter().filter(|disk| !known.members.never_votes(**disk)).count();
-        let is_founder = blank.iter().find(|disk| !known.members.never_votes(**disk)) == Some(&known.me);
-        if let Some(disk) = known.non_voter_with_data(&self.common).filter(|_| is_founder) {
-            return format!(
-                "{} has a backup or a database to import, but it is a non-voter and cannot found the store. Move \
-                 the data to an instance without DEVTS_VOTE=never, and restart both",
-                known.members.name(disk)
-            );
+        let offers = known.offers(&self.common, cx);
+        if let Some(obstacle) = offers.obstacle() {
+            return known.describe(obstacle, &offers);
         }
         if has_backup {
             return match cx.expected().saturating_sub(found) {
                 0 => "the store is being restored, and waits for the node that installs the backup".into(),
                 missing => format!("the store is being restored, and waits for {missing} more of its nodes"),
             };
-        }
-        if self.is_bootstrap_forbidden(cx) {
-            return "no instance has the store's data, and an empty store is forbidden by DEVTS_BOOTSTRAP=never \
-                    or DEVTS_START_ALONE. Start the instances that have the data, or restore a backup. If \
-                    this release adds the store, as a first `Streams::start` does, or if it should start empty, \
-                    deploy once without the variable"
-                .into();
         }
         if found >= cx.expected() {
             return format!(

@@ -15,7 +15,7 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 fn introduce(to: NodeId, hello: Hello, common: &Common, cx: &mut Cx) {
-    let placement = Placement::of(cx, common.host.initial_size());
+    let placement = if hello.founders.is_empty() { common.offer(cx) } else { Placement::of_member(cx) };
     if placement == Placement::default() {
         _ = cx.send(to, hello);
         return;

@@ -100,8 +100,15 @@ impl Server {
                 return Ok(());
             }
         };
-        let founding = Founding::Unprepared;
-        let blank = Blank { epoch: Epoch::default(), known, journal, peer_progress, backup, founding };
+        let blank = Blank {
+            epoch: Epoch::default(),
+            known,
+            journal,
+            peer_progress,
+            backup,
+            founding: Founding::Unprepared,
+            has_reported_imports: false,
+        };
         self.phase = Phase::Blank(Box::new(blank));
         Ok(())
     }
@@ -113,7 +120,7 @@ impl Server {
         common.host.forget_history();
         common.machine.forget_history();
         let mut known = Known::new(me, common.machine_type, notes.as_ref());
-        known.members.set_placement(me, Placement::of(cx, None));
+        known.members.set_placement(me, Placement::of_member(cx));
         known.log_rival(cx);
         common.note_writer.start_over(&known, notes);
         known

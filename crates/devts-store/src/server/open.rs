@@ -71,12 +71,18 @@ pub(super) fn open_when_unlocked(
         directory: common.directory.clone(),
         scratch,
         triage: common.machine.triage.clone(),
-        has_new_files: common.host.initial_size().is_some(),
+        has_new_files: common.host.initial_files().is_some(),
         node: cx.id(),
-        new_id: NewDiskId::new(cx.wall(), cx.random(), common.host.initial_size()),
+        new_id: draw_disk_id(common, cx),
         wall: cx.wall(),
     };
     cx.open_when_unlocked(common.directory.path.clone(), move || opener.open())
+}
+
+fn draw_disk_id(common: &Common, cx: &mut Cx) -> NewDiskId {
+    let files = common.host.initial_files();
+    let id = NewDiskId::new(cx.wall(), cx.random(), files.map(|files| files.size));
+    if files.is_some_and(|files| files.is_import) { id.with_import(common.may_bootstrap(cx)) } else { id }
 }
 
 /// What the blocking thread needs.

@@ -101,6 +101,7 @@ impl Server {
         };
         fixed_text
             .map(String::from)
+            .or_else(|| self.differing_imports(cx))
             .or_else(|| self.common.host.problem(self.phase.replica()))
             .or_else(|| member?.why_stuck(&self.common, cx))
     }
@@ -129,7 +130,7 @@ impl Server {
         let is_current = !is_joining && replica.is_some_and(|replica| replica.has_caught_up(applied));
         // With `DEVTS_BOOTSTRAP=never`, a store is known to exist. A deployment that continued without its
         // data could destroy the last replica.
-        let is_missing_data = !self.may_bootstrap(cx) && self.applied() == 0;
+        let is_missing_data = !self.common.may_bootstrap(cx) && self.applied() == 0;
         let keeps_waiting = is_joining || is_missing_data || (can_vote && self.leader(cx.id()).is_some());
         // An old copy of a disk can look current, because it has an entry of the leader's term.
         let may_be_current = can_vote && !self.phase.known().rollback.is_abstaining();

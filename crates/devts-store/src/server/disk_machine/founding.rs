@@ -3,6 +3,7 @@
 use super::Worker;
 use super::installing::Installation;
 use crate::disk_machine::engine::{Engine, Postponed};
+use crate::raft::placement::InitialFiles;
 use crate::rules::files::are_foreign;
 use crate::server::Server;
 use crate::server::common::Directory;
@@ -22,22 +23,22 @@ const FOREIGN_FILES: &str = "the files of the state machine hold the data of ano
     instead of overwriting them. Check the paths of these files and of the store's directory. To give up their \
     data, move the files away and restart the node";
 
-/// Returns the measured size of a snapshot, or warns that the files count as empty.
-pub(super) fn size_or_empty(measured: Result<u64, Postponed>, cx: &Cx) -> u64 {
+/// Returns the measured files, or warns that they count as empty.
+pub(super) fn measured_or_empty(measured: Result<InitialFiles, Postponed>, cx: &Cx) -> InitialFiles {
     measured.unwrap_or_else(|Postponed(why)| {
         let text = format!(
             "cannot read the files of the state machine, so they count as empty, and those of another node can \
              replace them: {why}"
         );
         log_line(cx, Level::Warn, LOG_TARGET, text);
-        0
+        InitialFiles::default()
     })
 }
 
 impl Worker {
-    /// Returns the size of the machine's snapshot, if its files could become the initial state of a store.
-    pub(in crate::server) fn initial_size(&self) -> Option<u64> {
-        self.initial_size.filter(|_| self.files.applied.index == 0)
+    /// Describes the files, if they could become the initial state of a store.
+    pub(in crate::server) fn initial_files(&self) -> Option<InitialFiles> {
+        self.initial_files.filter(|_| self.files.applied.index == 0)
     }
 
     /// Makes the image of a backup, or else the present files, the initial state of this disk's store.

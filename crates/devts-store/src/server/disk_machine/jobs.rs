@@ -1,7 +1,7 @@
 //! Runs the operations of a disk machine on a blocking thread, one at a time.
 
 use super::Worker;
-use super::founding::size_or_empty;
+use super::founding::measured_or_empty;
 use crate::disk_machine::engine::{Engine, Files, Outcome};
 use crate::machine::format::guard;
 use crate::server::Server;
@@ -124,17 +124,18 @@ impl Worker {
         let locked = cx.open_when_unlocked(directory.path.clone(), take_lock).await;
         let lock = locked.map_err(|source| JoinError::Data { directory: directory.path.clone(), source })?;
         let temporary = directory.temporary.clone();
+        let progress = activity.clone();
         let resume = move |engine: &mut Engine| {
             temporary.sweep(&[Purpose::Image]); // the machine may need the space
             engine.resume(lock)?;
-            (engine.files().applied.index == 0).then(|| engine.measure()).transpose()
+            (engine.files().applied.index == 0).then(|| engine.measure(&progress)).transpose()
         };
         let opened = unblock_disk(cx, move || operate(&engine, resume));
         let (measured, files) = watch_loading(cx, directory, activity, opened).await?.map_err(|why| {
             devts::Error::msg(with_store_name(cx, format_args!("cannot resume the state machine: {why}")))
         })?;
         self.files = files;
-        self.initial_size = measured.map(|measured| size_or_empty(measured, cx));
+        self.initial_files = measured.map(|measured| measured_or_empty(measured, cx));
         Ok(())
     }
 

@@ -36,6 +36,7 @@ use crate::disk_machine::engine::{Engine, Files};
 use crate::disk_machine::erased::AnyDiskMachine;
 use crate::disk_machine::transfer::Transfer;
 use crate::error::StoreError;
+use crate::raft::placement::InitialFiles;
 use crate::raft::replica::Replica;
 use crate::rules::files::are_usable;
 use crate::support::busy::Busy;
@@ -68,8 +69,8 @@ pub(super) struct Worker {
     waiters: BTreeMap<u64, Vec<Sender<Result<u64, StoreError>>>>,
     /// When a follower that refuses entries next responds to its leader.
     next_response: Duration,
-    /// The size of the machine's snapshot when the node started, if the files contained no command.
-    initial_size: Option<u64>,
+    /// The files when the node started, if they contained no command.
+    initial_files: Option<InitialFiles>,
     snapshot_failures: SnapshotFailures,
     sampler: Sampler,
     /// Whether the files are known to follow this replica's Raft log. See [`history`].

@@ -10,6 +10,7 @@ use crate::machine::erased::MachineType;
 use crate::machine::running::RunningMachine;
 use crate::machine::served::ServedState;
 use crate::raft::members::short;
+use crate::raft::placement::InitialFiles;
 use crate::raft::replica::Replica;
 use crate::server::common::Directory;
 use crate::server::context::Cx;
@@ -51,9 +52,9 @@ impl IncomingState {
 }
 
 impl Host {
-    /// Returns the size of the machine's own files, if they could become the initial state of a store.
-    pub(in crate::server) fn initial_size(&self) -> Option<u64> {
-        self.disk()?.initial_size()
+    /// Describes the machine's own files, if they could become the initial state of a store.
+    pub(in crate::server) fn initial_files(&self) -> Option<InitialFiles> {
+        self.disk()?.initial_files()
     }
 
     /// Makes the machine the initial state of the store of `founder`, from the image of a backup if there is
