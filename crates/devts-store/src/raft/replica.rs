@@ -358,9 +358,7 @@ impl Replica {
             }
             Body::InstallSnapshot { at, voters, map } => {
                 self.check_committed(&to_entries(at, &[]), packet.from)?;
-                // `noraft` rejects a snapshot from a term that it has not seen yet. So adopt the sender's
-                // term first, using a message that has no other effect.
-                self.handle(&Message::RequestVoteReply { from, term, vote_granted: false });
+                self.adopt_term(packet.term, packet.from); // `noraft` rejects a snapshot from an unknown term
                 return Ok(self.install(at, &voters, map));
             }
         };
@@ -379,6 +377,12 @@ impl Replica {
             self.under_repair.remove(&packet.from);
         }
         Ok(None)
+    }
+
+    /// Moves on to `term` if that is later, through a message from `peer` that has no other effect.
+    pub(crate) fn adopt_term(&mut self, term: u64, peer: DiskId) {
+        let from = noraft::NodeId::new(peer);
+        self.handle(&Message::RequestVoteReply { from, term: Term::new(term), vote_granted: false });
     }
 
     fn handle(&mut self, message: &Message) {

@@ -4,11 +4,12 @@
 //! is missing committed entries. After opening its disk, a node therefore takes part in no election until it
 //! has asked each present peer what that peer remembers.
 //!
-//! If a peer remembers more than the disk holds, the node abstains until it has caught up with a leader. It
-//! keeps its data and its disk id, because all voters may have been restored from images of different ages.
-//! For that case there is one exception: once all voters are present, the node supports the most recent log.
+//! If a peer or the disk's own notes remember more than its log holds, the node abstains until it has caught up
+//! with a leader. It keeps its data and its disk id, because all voters may have been restored from images of
+//! different ages. For that case there is one exception: once all voters are present, the node supports the
+//! most recent log.
 
-use crate::storage::progress::Progress;
+use crate::storage::progress::{OwnProgress, Progress};
 use crate::storage::record::{DiskId, Position};
 use devts_proto::sorted::SortedMap;
 use std::collections::BTreeSet;
@@ -16,6 +17,11 @@ use std::collections::BTreeSet;
 /// Returns whether a disk holds less than a peer remembers it to have reported.
 pub(crate) fn is_rolled_back(held: Progress, remembered: Progress) -> bool {
     remembered.term > held.term || remembered.index > held.index
+}
+
+/// Returns whether a disk holds less than it has noted beside its log. `held` includes uncommitted entries.
+pub(crate) fn has_lost_end_of_log(held: Progress, noted: OwnProgress) -> bool {
+    is_rolled_back(held, noted.committed) || (held.term == noted.tail.term && held.index < noted.tail.index)
 }
 
 /// What a node knows when it decides on its part in an election.
@@ -56,7 +62,7 @@ impl Voter {
 
 #[cfg(test)]
 mod tests {
-    use super::{Position, Progress, Voter, is_rolled_back};
+    use super::{OwnProgress, Position, Progress, Voter, has_lost_end_of_log, is_rolled_back};
 
     fn at(index: u64) -> Position {
         Position { term: 1, index }
@@ -82,6 +88,14 @@ mod tests {
         assert!(!is_rolled_back(held, Progress { term: 3, index: 8 }));
         assert!(is_rolled_back(held, Progress { term: 5, index: 8 }));
         assert!(is_rolled_back(held, Progress { term: 3, index: 10 }));
+    }
+
+    #[test]
+    fn uncommitted_entries_may_disappear_only_in_a_later_term() {
+        let noted = OwnProgress { disk: 1, committed: Progress { term: 1, index: 5 }, tail: at(9) };
+        let has_lost = |term, index| has_lost_end_of_log(Progress { term, index }, noted);
+        assert!(has_lost(1, 8) && has_lost(0, 9) && has_lost(2, 4));
+        assert!(!has_lost(1, 9) && !has_lost(2, 5));
     }
 
     #[test]

@@ -29,7 +29,7 @@ impl Member {
         common: &mut Common,
         cx: &mut Cx,
     ) -> Result<ControlFlow<()>, Fault> {
-        self.reports.persisted(effects.progress);
+        self.reports.persisted(effects.progress, effects.tail);
         // Any packet counts, to be safe: it may carry a vote or an acknowledgement that a peer relies on.
         self.known.has_taken_part |= !effects.packets.is_empty() || self.replica.is_leader();
         for (to, packet) in effects.packets {

@@ -82,7 +82,7 @@ impl Server {
     /// Resumes from the contents of a journal that has just been opened.
     fn on_opened(&mut self, opened: Opened, cx: &mut Cx) -> Result<(), String> {
         opened.log_contents(&self.common.directory, cx);
-        let Opened { journal, contents, peer_progress, notes, found_backup } = opened;
+        let Opened { journal, contents, remembered, notes, found_backup, .. } = opened;
         let contents = contents?;
         let mut known = self.leave_phase(cx);
         if known.me != journal.identity().disk {
@@ -95,7 +95,8 @@ impl Server {
             Contents::Nothing => None,
             Contents::Backup { backup, .. } => Some(*backup),
             Contents::Replica { replica, loaded, retained } => {
-                let member = Member::new(known, journal, *replica, Origin::Disk(retained), peer_progress);
+                let mut member = Member::new(known, journal, *replica, Origin::Disk(retained), remembered);
+                member.check_end_of_log(cx);
                 self.enter_member_phase(member, *loaded, cx);
                 return Ok(());
             }
@@ -104,7 +105,7 @@ impl Server {
             epoch: Epoch::default(),
             known,
             journal,
-            peer_progress,
+            remembered,
             backup,
             founding: Founding::Unprepared,
             has_reported_imports: false,
@@ -136,13 +137,13 @@ impl Server {
     ) {
         let Phase::Blank(blank) = &mut self.phase else { unreachable!("only a blank disk joins a store") };
         let journal = blank.journal.clone();
-        let peer_progress = std::mem::take(&mut blank.peer_progress);
+        let remembered = std::mem::take(&mut blank.remembered);
         match loaded.map_or_else(|| DecodedMachine::of(self.common.machine_type, &mut saved.map.machine), Ok)
         {
             Ok(loaded) => {
                 let known = self.leave_phase(cx);
                 let replica = Replica::bootstrap(known.me, founders, saved);
-                let member = Member::new(known, journal, replica, Origin::Bootstrap, peer_progress);
+                let member = Member::new(known, journal, replica, Origin::Bootstrap, remembered);
                 self.enter_member_phase(member, loaded, cx);
             }
             Err(why) => self.on_fault(Fault::Halt(why), cx),

@@ -22,7 +22,7 @@ use crate::raft::voters::Reconfiguration;
 use crate::rules::lag::Lag;
 use crate::rules::stuck::StuckDetector;
 use crate::storage::journal::{JournalState, SharedJournal};
-use crate::storage::progress::PeerProgress;
+use crate::storage::progress::Remembered;
 use crate::storage::retained::RetainedLog;
 use crate::support::busy::Busy;
 use crate::waiters::writers::Writers;
@@ -76,13 +76,11 @@ impl Member {
         journal: SharedJournal,
         replica: Replica,
         origin: Origin,
-        peer_progress: PeerProgress,
+        remembered: Remembered,
     ) -> Member {
         let (has_joined_store, reports, retained) = match origin {
-            Origin::Disk(retained) => {
-                (true, Reports::of_reopened_disk(&replica, peer_progress), Some(retained))
-            }
-            Origin::Bootstrap => (false, Reports::of_new_disk(peer_progress), None),
+            Origin::Disk(retained) => (true, Reports::of_reopened_disk(&replica, remembered), Some(retained)),
+            Origin::Bootstrap => (false, Reports::of_new_disk(remembered), None),
         };
         Member {
             epoch: Epoch::default(),

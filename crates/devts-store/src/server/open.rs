@@ -16,7 +16,7 @@ use crate::storage::blob::Blob;
 use crate::storage::encoded::EncodedMachine;
 use crate::storage::journal::rewrite;
 use crate::storage::lost_store;
-use crate::storage::progress::{self, PeerProgress};
+use crate::storage::progress::Remembered;
 use crate::storage::record::{RecoveredState, read};
 use crate::storage::retained::RetainedLog;
 use crate::storage::scratch::Scratch;
@@ -36,7 +36,9 @@ pub(super) struct Opened {
     pub(super) journal: Journal,
     /// The contents of the disk, or the reason why this binary cannot use them.
     pub(super) contents: Result<Contents, String>,
-    pub(super) peer_progress: PeerProgress,
+    pub(super) remembered: Remembered,
+    /// Whether the disk has got a new id, because its journal had become empty.
+    has_lost_log: bool,
     pub(super) notes: Option<Notes>,
     pub(super) found_backup: Option<FoundBackup>,
 }
@@ -119,12 +121,14 @@ impl Opener {
                 Ok((stored, logged, archive))
             })?;
         let me = journal.identity().disk;
-        if stored.is_none() && new_id.replaces(me) {
-            // A backup or a database has arrived or gone since an earlier start. With the present id, the
-            // wrong disk would be the founder.
+        let remembered = Remembered::load(&**disk, me);
+        // A disk that has lost its whole log must not keep its vote. And if a backup or a database has arrived or
+        // gone since an earlier start, the present id would make the wrong disk the founder.
+        let has_lost_log = stored.is_none() && remembered.own.committed.term > 0;
+        if has_lost_log || (stored.is_none() && new_id.replaces(me)) {
             journal.set_aside().map_err(|source| DataError::Io { file: "the directory".into(), source })?;
             drop((journal, archive));
-            return self.open();
+            return self.open().map(|opened| Opened { has_lost_log, ..opened });
         }
         let last_index = stored
             .as_ref()
@@ -159,7 +163,7 @@ impl Opener {
             }
             _ => None,
         };
-        Ok(Opened { journal, contents, peer_progress: progress::load(&**disk), notes, found_backup })
+        Ok(Opened { journal, contents, remembered, has_lost_log: false, notes, found_backup })
     }
 
     fn load_backup(&self, archive: &Archive, name: &str) -> Result<Contents, String> {
@@ -199,6 +203,11 @@ impl Opener {
 impl Opened {
     /// Logs what the directory holds. A wrong path or an unmounted volume looks like a new directory.
     pub(super) fn log_contents(&self, Directory { path, .. }: &Directory, cx: &Cx) {
+        if self.has_lost_log {
+            let text = "this node's disk holds less than it had acknowledged: its Raft log is empty. The node \
+                        continues as a new one. Check the disk";
+            log_line(cx, Level::Warn, "devts", text);
+        }
         let summary = match &self.contents {
             Ok(Contents::Nothing) => {
                 self.journal.warn_of_leftovers(path);

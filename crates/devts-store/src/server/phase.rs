@@ -10,7 +10,7 @@ use crate::machine::replay::DecodedMachine;
 use crate::raft::replica::Replica;
 use crate::storage::blob::Blob;
 use crate::storage::journal::SharedJournal;
-use crate::storage::progress::PeerProgress;
+use crate::storage::progress::Remembered;
 use crate::storage::record::DurableState;
 use std::io;
 
@@ -48,7 +48,7 @@ pub(super) struct Blank {
     pub(super) known: Known,
     pub(super) journal: SharedJournal,
     /// What the directory remembers of its peers, which matters once the node is a member.
-    pub(super) peer_progress: PeerProgress,
+    pub(super) remembered: Remembered,
     /// The state from which the store starts, if this node founds it.
     pub(super) backup: Option<Backup>,
     pub(super) founding: Founding,

@@ -1,6 +1,7 @@
 //! Detects that this node's disk was rolled back, and suspends its vote until it has caught up.
 //!
-//! Voters report their [`Progress`] to their peers, which respond with what they remembered before.
+//! Voters report their [`Progress`] to their peers, which respond with what they remembered before. Each node
+//! also notes its own progress beside its log, which reveals a damaged end even if those peers are down.
 //! [`rules::voting`](crate::rules::voting) decides what the node may do meanwhile.
 
 use super::Server;
@@ -10,8 +11,8 @@ use super::member::Member;
 use crate::raft::message::{Body, ClientRequest, ClientResponse, Packet};
 use crate::raft::replica::Replica;
 use crate::rules::rival::Rival;
-use crate::rules::voting::{Voter, is_rolled_back};
-use crate::storage::progress::{self, PeerProgress, Progress};
+use crate::rules::voting::{Voter, has_lost_end_of_log, is_rolled_back};
+use crate::storage::progress::{OwnProgress, Progress, Remembered};
 use crate::storage::record::{DiskId, Position};
 use crate::support::logging::{log_line, warn_throttled};
 use devts::Event;
@@ -23,7 +24,7 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::rollback";
 
-/// The interval between two reports to a peer, and the timeout of each.
+/// The interval between two reports to a peer, and the timeout of each. It is also the interval between two saves.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How long a node abstains before it logs what it is waiting for.
 const WARN_AFTER: Duration = Duration::from_secs(5);
@@ -113,8 +114,8 @@ impl Rollback {
     fn abstain(&mut self, term: u64, cx: &Cx) {
         if !std::mem::replace(&mut self.has_noticed, true) {
             let text = "this node's disk holds less than it had acknowledged: it was restored from an old copy, \
-                        such as a volume snapshot, or does not honor fsync. The node does not vote until it has \
-                        caught up";
+                        such as a volume snapshot, is damaged, or does not honor fsync. The node does not vote \
+                        until it has caught up";
             log_line(cx, Level::Warn, LOG_TARGET, text);
             let now = cx.now();
             self.abstention = Some(Abstention { since: now, term, target: None, next_request: now });
@@ -136,20 +137,20 @@ pub(super) struct Reports {
     exchanges: SortedMap<DiskId, Exchange>,
     /// The last request for a vote that had to wait.
     held_vote: Option<Packet>,
-    peers: PeerProgress,
-    has_unsaved_peers: bool,
+    remembered: Remembered,
+    has_unsaved_changes: bool,
     next_save: Duration,
 }
 
 impl Reports {
-    pub(super) fn of_new_disk(peers: PeerProgress) -> Reports {
-        Reports { peers, ..Reports::default() }
+    pub(super) fn of_new_disk(remembered: Remembered) -> Reports {
+        Reports { remembered, ..Reports::default() }
     }
 
-    pub(super) fn of_reopened_disk(replica: &Replica, peers: PeerProgress) -> Reports {
+    pub(super) fn of_reopened_disk(replica: &Replica, remembered: Remembered) -> Reports {
         let durable = replica.progress();
         let opened_with = Some(Progress { index: replica.last().index, ..durable });
-        Reports { opened_with, first_report: durable, durable, peers, ..Reports::default() }
+        Reports { opened_with, first_report: durable, durable, remembered, ..Reports::default() }
     }
 
     /// Forgets the peers that have left the store.
@@ -157,7 +158,7 @@ impl Reports {
     /// Such a peer may return, and is then asked again. It remembers what this process has reported since it
     /// opened the disk, so from now on the answers are compared with the current progress.
     fn retain_peers(&mut self, is_relevant: impl Fn(&DiskId) -> bool) {
-        self.peers.retain(|disk, _| is_relevant(disk));
+        self.remembered.peers.retain(|disk, _| is_relevant(disk));
         let before = self.exchanges.len();
         self.exchanges.retain(|disk, _| is_relevant(disk));
         if self.exchanges.len() < before {
@@ -170,8 +171,14 @@ impl Reports {
         self.durable
     }
 
-    pub(super) fn persisted(&mut self, progress: Progress) {
+    pub(super) fn persisted(&mut self, progress: Progress, tail: Position) {
         self.durable = self.durable.merged(progress);
+        let own = self.remembered.own;
+        self.note(OwnProgress { committed: own.committed.merged(progress), tail: own.tail.max(tail), ..own });
+    }
+
+    fn note(&mut self, own: OwnProgress) {
+        self.has_unsaved_changes |= std::mem::replace(&mut self.remembered.own, own) != own;
     }
 }
 
@@ -185,9 +192,9 @@ impl Server {
             exchange.abstains_until = until(is_abstaining);
             exchange.stalled_until = until(is_stalled);
         }
-        let remembered = reports.peers.entry(disk).or_default();
+        let remembered = reports.remembered.peers.entry(disk).or_default();
         let before = std::mem::replace(remembered, remembered.merged(progress));
-        reports.has_unsaved_peers |= *remembered != before;
+        reports.has_unsaved_changes |= *remembered != before;
         Some(ProgressResponse {
             progress: before,
             last: replica.last(),
@@ -205,6 +212,17 @@ impl Server {
 }
 
 impl Member {
+    /// Suspends the vote if the log that has just been opened holds less than this node has noted.
+    pub(super) fn check_end_of_log(&mut self, cx: &Cx) {
+        let noted = self.reports.remembered.own;
+        if self.reports.opened_with.is_some_and(|held| has_lost_end_of_log(held, noted)) {
+            self.known.rollback.abstain(noted.committed.term, cx);
+            // The tail proves nothing in a later term, and the node may restart before it has caught up.
+            let committed = noted.committed.merged(Progress { term: 0, index: noted.tail.index });
+            self.reports.note(OwnProgress { committed, ..noted });
+        }
+    }
+
     /// Returns whether the vote of a disk, which may be this node's, is known to be suspended.
     pub(super) fn abstains(&self, disk: DiskId, now: Duration) -> bool {
         match disk == self.known.me {
@@ -255,15 +273,15 @@ impl Member {
             self.reports.held_vote = Some(packet);
             return None;
         }
-        // The disk has forgotten that this term is over, and must not help its deposed leader to commit.
-        let is_deposed = matches!(packet.body, Body::AppendEntries { .. })
-            && self
-                .known
-                .rollback
-                .abstention
-                .as_ref()
-                .is_some_and(|abstention| packet.term < abstention.term);
-        (!is_deposed).then_some(packet)
+        // The disk has forgotten that this term is over, and must not help its leader to commit. It may be the
+        // only one to know, so it does not just drop the message: its response deposes that leader.
+        if let Some(abstention) = &self.known.rollback.abstention
+            && matches!(packet.body, Body::AppendEntries { .. })
+            && packet.term < abstention.term
+        {
+            self.replica.adopt_term(abstention.term, packet.from);
+        }
+        Some(packet)
     }
 
     /// Sends the reports that are due, saves those of the peers, and ends an abstention.
@@ -280,11 +298,11 @@ impl Member {
             self.report_to(*disk, is_voter(&self.known.me), cx);
         }
         let reports = &mut self.reports;
-        if cx.now() >= reports.next_save && std::mem::take(&mut reports.has_unsaved_peers) {
+        if cx.now() >= reports.next_save && std::mem::take(&mut reports.has_unsaved_changes) {
             reports.next_save = Duration::MAX;
             let disk = common.directory.disk.clone();
-            let peers = reports.peers.clone();
-            self.then(cx, unblock_disk(cx, move || progress::save(&*disk, &peers)), |member, _, cx, ()| {
+            let remembered = reports.remembered.clone();
+            self.then(cx, unblock_disk(cx, move || remembered.save(&*disk)), |member, _, cx, ()| {
                 member.reports.next_save = cx.now() + INTERVAL;
                 Ok(())
             });
@@ -341,6 +359,9 @@ impl Member {
         if let Some(target) = abstention.target {
             if self.reports.durable.index >= target {
                 self.known.rollback.abstention = None;
+                // If no replica had the lost entries, the notes would reveal the same loss at each start.
+                let committed = self.reports.durable;
+                self.reports.note(OwnProgress { disk: self.known.me, committed, tail: Position::default() });
                 log_line(cx, Level::Info, LOG_TARGET, "this node has caught up, and votes again");
             }
             return;

@@ -18,7 +18,7 @@ use crate::raft::message::{Body, Packet};
 use crate::raft::timer::extra_time;
 use crate::storage::journal::Records;
 use crate::storage::progress::Progress;
-use crate::storage::record::{DiskId, DurableState};
+use crate::storage::record::{DiskId, DurableState, Position};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -43,6 +43,8 @@ pub(crate) struct Effects {
     pub(crate) commit: u64,
     /// What the disk is known to hold.
     pub(crate) progress: Progress,
+    /// See [`OwnProgress::tail`](crate::storage::progress::OwnProgress::tail).
+    pub(crate) tail: Position,
 }
 
 /// What has accumulated since the last output was taken.
@@ -79,7 +81,9 @@ impl Replica {
         self.count_records(&records);
 
         let commit = self.released_commit;
-        let mut after_write = Effects { packets, snapshots, lost_data, commit, progress: self.progress() };
+        let progress = self.progress();
+        let tail = if last.term == progress.term { last } else { Position::default() };
+        let mut after_write = Effects { packets, snapshots, lost_data, commit, progress, tail };
         let mut during_write = Effects::default();
         if may_overlap {
             let is_append = |(_, packet): &mut (_, Packet)| matches!(packet.body, Body::AppendEntries { .. });
