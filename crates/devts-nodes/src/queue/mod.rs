@@ -39,8 +39,6 @@
 //! - Jobs start in the order in which they become due, and can finish in any order.
 //! - Workers keep and lose their claims by monotonic clocks. Only delays and backoff use wall clocks, through
 //!   the [time of the store](crate::store::StoreHandle::time), which one wrong clock of three does not move.
-//!   While that time stands still after the clocks were set back, the instances keep the queue's time
-//!   running.
 //!
 //! # What happens to a job
 //!

@@ -1,4 +1,4 @@
-//! The time that a node puts into its commands: the median of the wall clocks of the store's nodes.
+//! The time that a node puts into its commands: the median of the wall clocks of the store's voters and spares.
 //!
 //! [`At::time`](super::At::time) never goes back, so a single timestamp from the future would freeze it on
 //! all nodes. A median is not moved by one wrong clock, whether that is the caller's or the leader's.
@@ -33,11 +33,16 @@ impl Reading {
     }
 }
 
-/// The clocks of the other nodes. The last reading of a node that is down still counts, and breaks the tie
-/// between the two remaining nodes of a store of three.
+/// The clocks of the other voters and spares. The last reading of a node that is down still counts, and breaks
+/// the tie between the two remaining nodes of a store of three.
 #[derive(Debug, Default)]
 pub(crate) struct Clocks {
     peers: SortedMap<DiskId, Reading>,
+    /// The peers whose clock has been requested, and whether a request has completed, even with an error.
+    requested: SortedMap<DiskId, bool>,
+    /// Whether this node is a non-voter, whose clock counts only until it has read another.
+    pub(crate) ignores_own: bool,
+    pub(crate) stall: Stall,
 }
 
 impl Clocks {
@@ -45,12 +50,34 @@ impl Clocks {
         self.peers.insert(disk, reading);
     }
 
-    pub(crate) fn retain(&mut self, is_member: impl Fn(DiskId) -> bool) {
-        self.peers.retain(|disk, _| is_member(*disk));
+    pub(crate) fn retain(&mut self, counts: impl Fn(DiskId) -> bool) {
+        self.peers.retain(|disk, _| counts(*disk));
+        self.requested.retain(|disk, _| counts(*disk));
+    }
+
+    pub(crate) fn on_requested(&mut self, disk: DiskId) {
+        self.requested.entry(disk).or_insert(false);
+    }
+
+    pub(crate) fn on_request_completed(&mut self, disk: DiskId) {
+        self.requested.insert(disk, true);
+    }
+
+    pub(crate) fn was_requested(&self, disk: DiskId) -> bool {
+        self.requested.contains_key(&disk)
+    }
+
+    pub(crate) fn has_request_completed(&self, disk: DiskId) -> bool {
+        self.requested.get(&disk) == Some(&true)
     }
 
     pub(crate) fn has_reading(&self, disk: DiskId) -> bool {
         self.peers.contains_key(&disk)
+    }
+
+    /// Returns the time for a command. `agreed` is the time of the last one.
+    pub(crate) fn time(&self, own_wall: Duration, now: Duration, agreed: Duration) -> Duration {
+        self.median(own_wall, now, agreed).max(self.stall.time(now).unwrap_or_default())
     }
 
     /// Returns the median of all clocks. `agreed` is the time of the last command.
@@ -66,22 +93,24 @@ impl Clocks {
     /// Returns the two middle values of all clocks, which are the same if their number is odd.
     pub(crate) fn middle(&self, own_wall: Duration, now: Duration) -> (Duration, Duration) {
         let estimate = |reading: &Reading| reading.estimate(own_wall, now);
-        let mut times: Vec<Duration> = self.peers.values().map(estimate).chain([own_wall]).collect();
+        let own = (!self.ignores_own || self.peers.is_empty()).then_some(own_wall);
+        let mut times: Vec<Duration> = self.peers.values().map(estimate).chain(own).collect();
         times.sort_unstable();
         (times[(times.len() - 1) / 2], times[times.len() / 2])
     }
 }
 
-/// Keeps the time running for timers while it is ahead of the clocks.
+/// Keeps the time running while it is ahead of the clocks.
 ///
 /// That is the case after the clocks have jumped forward and were corrected. The time would stand still until
-/// they catch up, which can take years. So the leader measures such a period with its monotonic clock. It
-/// advances the time itself, instead of a separate clock for timers, so that a fired command never sees a
-/// time before its deadline. The time runs slightly slow, so that the clocks catch up in the end.
+/// they catch up, which can take years. So each node measures such a period with its monotonic clock. The time
+/// runs slightly slow, so that the clocks catch up in the end.
 #[derive(Debug, Default)]
 pub(crate) struct Stall {
     /// The time of the store, and our monotonic clock, when the measurement started.
     start: Option<(Duration, Duration)>,
+    /// The time of the last command at the previous observation.
+    agreed: Duration,
 }
 
 /// During a [`Stall`], the time loses one part in this many.
@@ -90,19 +119,20 @@ const SLEW: u32 = 100;
 const MAX_LEAD: Duration = Duration::from_secs(1);
 
 impl Stall {
-    pub(crate) fn is_active(&self) -> bool {
-        self.start.is_some()
+    /// Returns the measured time, if there is a stall.
+    pub(crate) fn time(&self, now: Duration) -> Option<Duration> {
+        self.start.map(|(time, since)| time.saturating_add(now - since - (now - since) / SLEW))
     }
 
-    /// Returns the time for a tick. `agreed` is the time of the last command.
-    pub(crate) fn time(&mut self, median: Duration, agreed: Duration, now: Duration) -> Duration {
-        let measured =
-            self.start.map(|(time, since)| time.saturating_add(now - since - (now - since) / SLEW));
-        if let Some(measured) = measured.filter(|measured| *measured >= agreed && *measured > median) {
-            return measured;
+    /// Starts, continues or ends the measurement. `agreed` is the time of the last command.
+    pub(crate) fn observe(&mut self, median: Duration, agreed: Duration, now: Duration) {
+        let is_new_command = std::mem::replace(&mut self.agreed, agreed) != agreed;
+        // A node that has just started measures from the last command, however old that is. The others follow
+        // it, or the time would leap forward with their next command, and a TTL that it has set would end early.
+        let agrees = |measured| measured >= agreed && !(is_new_command && measured - agreed > MAX_LEAD);
+        if !self.time(now).is_some_and(|measured| measured > median && agrees(measured)) {
+            self.start = (agreed.saturating_sub(median) > MAX_LEAD).then_some((agreed, now));
         }
-        self.start = (agreed.saturating_sub(median) > MAX_LEAD).then_some((agreed, now));
-        median.max(agreed)
     }
 }
 
@@ -110,20 +140,31 @@ impl Stall {
 mod tests {
     use super::{Duration, Stall};
 
+    /// Returns the time for a command. All values are in seconds.
+    fn time(stall: &mut Stall, median: f64, agreed: f64, now: f64) -> f64 {
+        let [median, agreed, now] = [median, agreed, now].map(Duration::from_secs_f64);
+        stall.observe(median, agreed, now);
+        stall.time(now).unwrap_or(median).max(agreed).as_secs_f64()
+    }
+
     #[test]
     fn stalled_time_runs_slightly_slow_until_the_clocks_have_caught_up() {
-        let seconds = Duration::from_secs;
         let mut stall = Stall::default();
-        let mut agreed = seconds(60);
+        let mut agreed = 60.0;
         for now in 0..=6000 {
-            agreed = stall.time(seconds(now), agreed, seconds(now));
-            assert!(now != 1000 || agreed == seconds(1050), "{agreed:?}");
+            agreed = time(&mut stall, now.into(), agreed, now.into());
+            assert!(now != 1000 || agreed == 1050.0, "{agreed}");
         }
-        assert_eq!((agreed, stall.is_active()), (seconds(6000), false));
+        assert_eq!((agreed, stall.start), (6000.0, None));
+    }
 
-        assert_eq!(stall.time(seconds(0), seconds(6000), seconds(7000)), seconds(6000));
-        assert_eq!(stall.time(seconds(100), seconds(6000), seconds(7100)), seconds(6099));
-        assert_eq!(stall.time(seconds(100), seconds(9000), seconds(7100)), seconds(9000), "a second jump");
-        assert_eq!(stall.time(seconds(200), seconds(9000), seconds(7200)), seconds(9099));
+    #[test]
+    fn stall_follows_a_second_jump_and_a_node_that_has_measured_less() {
+        let mut stall = Stall::default();
+        assert_eq!(time(&mut stall, 0.0, 6000.0, 7000.0), 6000.0);
+        assert_eq!(time(&mut stall, 100.0, 6000.0, 7100.0), 6099.0);
+        assert_eq!(time(&mut stall, 100.0, 9000.0, 7100.0), 9000.0);
+        assert_eq!(time(&mut stall, 200.0, 9000.0, 7200.0), 9099.0);
+        assert_eq!(time(&mut stall, 200.0, 9010.0, 7200.0), 9010.0);
     }
 }

@@ -273,11 +273,11 @@ impl At {
 
     /// Returns the time at which the command was issued, as a duration since the Unix epoch.
     ///
-    /// This is the median of the wall clocks of the store's nodes, so with three nodes or more, one wrong
+    /// This is the median of the wall clocks of the store's voters and spares, so with three or more, one wrong
     /// clock does not move it. It never goes back: if an earlier command had a later time, this is that time.
     ///
-    /// After most clocks have been set back, the time therefore stands still until they catch up. While a
-    /// [timer](At::timers) is pending it keeps running instead, 1 % slower than real time.
+    /// After most clocks have been set back, the time stays ahead of them. It runs 1 % slower than real time
+    /// until they have caught up.
     pub fn time(&self) -> Duration {
         self.time
     }

@@ -21,9 +21,11 @@ impl Server {
         }
         self.track_interruption(cx);
         self.review_membership(cx);
-        if self.phase.known_mut().members.take_newcomer() {
+        let is_starting = !self.common.readiness.has_caught_up();
+        if self.phase.known_mut().members.take_newcomer() || (is_starting && self.must_request_clocks(cx)) {
             self.poll_peers(cx); // poll now, because commands are held until the new peer has responded
         }
+        self.observe_time(cx);
         self.review_machine(cx);
         self.as_member(cx, |member, common, cx| {
             member.maintain_scratch(common, cx)?;

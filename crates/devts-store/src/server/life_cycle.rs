@@ -23,6 +23,7 @@ use super::member::{Member, Origin};
 use super::notes::Notes;
 use super::open::{Contents, Opened, explain, open_when_unlocked};
 use super::phase::{Blank, Closure, Fault, Phase};
+use crate::machine::clock::Clocks;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::placement::Placement;
 use crate::raft::replica::Replica;
@@ -120,6 +121,7 @@ impl Server {
         common.watchers.reset();
         common.host.forget_history();
         common.machine.forget_history();
+        common.clocks = Clocks::default();
         let mut known = Known::new(me, common.machine_type, notes.as_ref());
         known.members.set_placement(me, Placement::of_member(cx));
         known.log_rival(cx);

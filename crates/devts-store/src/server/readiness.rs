@@ -13,6 +13,8 @@ use std::time::Duration;
 /// How long a starting node keeps its instance from serving while it hears of no leader. It covers the
 /// exchange of `Hello` messages and an election.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a starting node waits for a peer's `Hello` in order to read its clock.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node waits for each [`JoinStep`]. It may never complete, for example if only this node cannot
 /// reach a voter.
 const JOIN_STEP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -43,6 +45,7 @@ pub(super) struct Readiness {
     /// when the new instance can serve, so until then it waits for the store. This is never reset: when a
     /// quorum returns, all nodes catch up at the same time.
     is_startup_over: bool,
+    started_at: Option<Duration>,
     /// When the starting node last knew of a leader, or else when it started.
     waits_since: Option<Duration>,
     /// The step that the node is waiting for, and since when.
@@ -122,12 +125,20 @@ impl Server {
         tracked.is_some_and(|(_, since)| cx.now() < since + JOIN_STEP_TIMEOUT)
     }
 
+    /// A peer that has yet to introduce its disk may be a voter. It may also hang, so that wait is limited.
+    fn has_read_clocks(&self, cx: &Cx) -> bool {
+        let is_early = self.common.readiness.started_at.is_none_or(|at| cx.now() < at + HELLO_TIMEOUT);
+        self.common.machine_type.is_none()
+            || (self.have_clock_requests_completed(cx) && !(is_early && self.phase.known().awaits_hello(cx)))
+    }
+
     fn track_readiness(&mut self, cx: &Cx) {
         let is_joining = self.track_join(cx);
         let can_vote = self.phase.member().is_some_and(|member| member.can_quorum_vote(cx.now()));
         let replica = self.phase.replica();
         let applied = self.common.host.applied_at(replica);
-        let is_current = !is_joining && replica.is_some_and(|replica| replica.has_caught_up(applied));
+        let has_commits = !is_joining && replica.is_some_and(|replica| replica.has_caught_up(applied));
+        let is_current = has_commits && (self.common.readiness.has_caught_up || self.has_read_clocks(cx));
         // With `DEVTS_BOOTSTRAP=never`, a store is known to exist. A deployment that continued without its
         // data could destroy the last replica.
         let is_missing_data = !self.common.may_bootstrap(cx) && self.applied() == 0;
@@ -136,6 +147,7 @@ impl Server {
         let may_be_current = can_vote && !self.phase.known().rollback.is_abstaining();
         let readiness = &mut self.common.readiness;
         readiness.has_caught_up = may_be_current && (readiness.has_caught_up || is_current);
+        readiness.started_at.get_or_insert(cx.now());
         let since = readiness.waits_since.filter(|_| !keeps_waiting).unwrap_or(cx.now());
         readiness.waits_since = Some(since);
         readiness.is_startup_over |= readiness.has_caught_up || cx.now() >= since + LEADER_TIMEOUT;

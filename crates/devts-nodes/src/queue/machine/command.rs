@@ -28,6 +28,7 @@ pub(crate) enum Operation {
     DeleteDead { queue: String, jobs: Selection },
     RetryWaiting { queue: String, jobs: Selection },
     DeleteWaiting { queue: String, jobs: Selection },
+    // Nodes of 0.1.3 submit this while the time of their store stands still.
     Advance { queue: String, from: Clock, by: u64 },
     PushAll { queue: String, batch: Batch },
     LimitedExchange { queue: String, exchange: Exchange, limits: RunLimits },

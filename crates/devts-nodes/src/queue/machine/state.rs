@@ -25,7 +25,7 @@ pub(super) struct QueueState {
     pub(super) holders: BTreeMap<u64, Holder>,
     pub(super) completed: u64,
     pub(super) failures: u64,
-    /// How far the time of this queue is ahead of the store's. It grows while the store's time stands still.
+    /// How far the time of this queue is ahead of the store's. Only an `Advance` raises it.
     pub(super) offset: u64,
     /// The dead letters that the retention has removed.
     #[serde(default, skip_serializing_if = "is_default")]

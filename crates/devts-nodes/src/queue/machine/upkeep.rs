@@ -12,10 +12,4 @@ impl Queues {
         });
         holders.collect()
     }
-
-    /// Returns how far each queue's time is ahead of the store's, if a job depends on that time.
-    pub(crate) fn offsets_in_use(&self) -> BTreeMap<String, u64> {
-        let in_use = self.queues.iter().filter(|(_, queue)| queue.jobs.unfinished_bytes() > 0);
-        in_use.map(|(name, queue)| (name.clone(), queue.offset)).collect()
-    }
 }

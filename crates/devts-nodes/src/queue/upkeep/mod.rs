@@ -5,7 +5,6 @@
 
 mod alarms;
 mod claim_expiry;
-mod clock;
 mod unattended;
 
 pub(super) use alarms::{ALARM_LEAD, alarm};
@@ -28,8 +27,7 @@ pub(super) fn start(store: &StoreHandle<Queues>) {
     }
     let store = store.clone();
     let task = async move {
-        let timekeeping = first(clock::run(&store), alarms::run(&store));
-        first(claim_expiry::run(&store), first(timekeeping, unattended::run(&store))).await;
+        first(claim_expiry::run(&store), first(alarms::run(&store), unattended::run(&store))).await;
     };
     // The task outlives the request that happened to create the first handle.
     devts::traces::untraced(|| node.spawn(task));

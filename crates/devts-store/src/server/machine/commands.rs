@@ -111,7 +111,7 @@ impl Member {
             && let Some(calls) = self.next_calls(common, cx)
         {
             let now = cx.now();
-            let values = seal(&calls, common.clocks.median(cx.wall(), now, common.machine.time()));
+            let values = seal(&calls, common.clocks.time(cx.wall(), now, common.machine.time()));
             let batch = common.machine.callers.begin_batch(term, calls, now);
             if leader == cx.id() {
                 let response = self.append_commands(term, values, common);

@@ -144,7 +144,10 @@ impl Server {
         let index = common.machine.samples.last_index().unwrap_or_default();
         let disks = member.present_peers();
         let voters = member.replica.voters();
-        common.clocks.retain(|disk| disks.contains(&disk) || voters.voters.contains(&disk));
+        let counts =
+            |disk| voters.voters.contains(&disk) || (disks.contains(&disk) && !member.is_non_voter(disk));
+        common.clocks.retain(counts);
+        common.clocks.ignores_own = member.is_non_voter(member.known.me);
         let established = Some(member.known.vocabulary.checksum());
         let (non_voters, others): (Vec<_>, Vec<_>) =
             member.peer_processes(cx).into_iter().partition(|(disk, _)| member.is_non_voter(*disk));
@@ -152,7 +155,10 @@ impl Server {
         // that a slow one does not delay those responses.
         let poll = |peers| poll(Cluster::clone(cx), peers, index, established);
         let of_non_voters = (!non_voters.is_empty()).then(|| poll(non_voters));
+        let polled = Vec::from_iter(others.iter().map(|(disk, _)| *disk));
+        polled.iter().for_each(|disk| common.clocks.on_requested(*disk));
         member.then(cx, poll(others), move |member, common, cx, mut responses| {
+            polled.into_iter().for_each(|disk| common.clocks.on_request_completed(disk));
             responses.iter_mut().for_each(|response| member.learn_from(response, common, cx));
             let Some(of_non_voters) = of_non_voters else {
                 return member.on_responses(index, responses, common, cx);
@@ -229,6 +235,8 @@ impl Member {
         for (failed, remaining) in &info.expected_back {
             known.upgrade.expect_back(*failed, requested.saturating_add(*remaining));
         }
-        common.clocks.record(disk, Reading { wall: info.wall, requested, received });
+        if !self.is_non_voter(disk) {
+            common.clocks.record(disk, Reading { wall: info.wall, requested, received });
+        }
     }
 }

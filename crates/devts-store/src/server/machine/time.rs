@@ -1,9 +1,10 @@
 //! The time by which commands and schedules run, and the warnings about clocks that disagree with it.
 
-use crate::machine::clock;
+use crate::machine::clock::{self, Clocks};
 use crate::server::Server;
 use crate::server::common::Common;
 use crate::server::context::Cx;
+use crate::storage::record::DiskId;
 use crate::support::logging::warn_throttled;
 use std::time::Duration;
 
@@ -16,7 +17,14 @@ impl Server {
     /// Returns the time that a command would get if this node issued it now.
     pub(crate) fn time(&self, cx: &Cx) -> Duration {
         let agreed = self.common.machine.time();
-        self.common.clocks.median(cx.wall(), cx.now(), agreed).max(agreed)
+        self.common.clocks.time(cx.wall(), cx.now(), agreed).max(agreed)
+    }
+
+    /// Keeps the time running while it is ahead of the clocks.
+    pub(in crate::server) fn observe_time(&mut self, cx: &Cx) {
+        let Common { clocks, machine, .. } = &mut self.common;
+        let median = clocks.median(cx.wall(), cx.now(), machine.time());
+        clocks.stall.observe(median, machine.time(), cx.now());
     }
 
     /// Returns the time by which schedules run, or `None` until this node has read a quorum of clocks.
@@ -33,9 +41,23 @@ impl Server {
 
     /// Returns whether this node has read the clock of every running voter and spare.
     pub(crate) fn has_all_clocks(&self, cx: &Cx) -> bool {
+        self.holds_for_all_clocks(Clocks::has_reading, cx)
+    }
+
+    /// Returns whether a peer's clock counts for commands, and this node has yet to request it.
+    pub(in crate::server) fn must_request_clocks(&self, cx: &Cx) -> bool {
+        !self.common.machine_type.is_none() && !self.holds_for_all_clocks(Clocks::was_requested, cx)
+    }
+
+    /// Like [`Server::has_all_clocks`], but does not wait for a peer whose request has failed.
+    pub(in crate::server) fn have_clock_requests_completed(&self, cx: &Cx) -> bool {
+        self.holds_for_all_clocks(Clocks::has_request_completed, cx)
+    }
+
+    fn holds_for_all_clocks(&self, holds: fn(&Clocks, DiskId) -> bool, cx: &Cx) -> bool {
         let Some(member) = self.phase.member() else { return true };
         let peers = member.peer_processes(cx);
-        peers.iter().all(|(disk, _)| self.common.clocks.has_reading(*disk) || member.is_non_voter(*disk))
+        peers.iter().all(|(disk, _)| holds(&self.common.clocks, *disk) || member.is_non_voter(*disk))
     }
 }
 
@@ -68,13 +90,9 @@ impl Common {
         // This can only happen in a single-node store, or with a majority of wrong clocks.
         let ahead = self.machine.time().saturating_sub(median.max(wall));
         if ahead > clock::TOLERANCE {
-            let effect = match self.machine.timers().is_empty() {
-                true => "stands still until then",
-                false => "stays ahead while timers are pending",
-            };
             let text = format!(
-                "a command of `{}` has a time that is {ahead:.0?} in the future, and `At::time` {effect}. \
-                 Check the time synchronisation of the store's machines",
+                "a command of `{}` has a time that is {ahead:.0?} in the future, and `At::time` stays ahead \
+                 until the clocks catch up. Check the time synchronisation of the store's machines",
                 self.machine_type.name
             );
             warn_throttled(cx, LOG_TARGET, "frozen time", text);

@@ -6,7 +6,6 @@
 
 use super::polling::confirm;
 use super::upgrades::Obstacle;
-use crate::machine::clock::Stall;
 use crate::machine::envelope::Envelope;
 use crate::machine::running::RunningMachine;
 use crate::raft::members::short;
@@ -29,7 +28,8 @@ const LOG_TARGET: &str = "devts_nodes::store::server::machine::timers";
 const BATCH_TICKS: usize = 256;
 /// The target size of the commands that a batch fires. The last command may exceed it.
 const BATCH_BYTES: usize = 256 << 10;
-/// How far the time of a [`Stall`] may run ahead before a tick records it, although no timer is due.
+/// How far the time of a [`Stall`](crate::machine::clock::Stall) may run ahead before a tick records it, although
+/// no timer is due. Otherwise a restart would delay the timers.
 const STALL_STEP: Duration = Duration::from_secs(1);
 /// The timeout of the query whether a peer can apply a batch, and the delay after timers were held back.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -41,7 +41,6 @@ pub(crate) struct Ticker {
     last_tick: Position,
     is_querying: bool,
     retry_at: Duration,
-    stall: Stall,
 }
 
 impl Server {
@@ -80,7 +79,8 @@ impl Member {
             return Ok(());
         }
         let commands = due_commands(&common.machine, time);
-        let must_record_time = self.ticker.stall.is_active() && time >= common.machine.time() + STALL_STEP;
+        let is_stalled = common.clocks.stall.time(cx.now()).is_some();
+        let must_record_time = is_stalled && time >= common.machine.time() + STALL_STEP;
         if commands.is_empty() && !must_record_time {
             return Ok(());
         }
@@ -133,14 +133,10 @@ impl Member {
     }
 
     /// Returns the time that a tick would get now, or `None` if this node has no ticks to append.
-    fn time_for_ticks(&mut self, Common { machine, clocks, .. }: &Common, cx: &Cx) -> Option<Duration> {
-        if machine.timers().is_empty() || !self.serves_as_leader() || !self.has_quorum_of_clocks(clocks) {
-            self.ticker.stall = Stall::default();
-            return None;
-        }
-        let agreed = machine.time();
-        let median = clocks.median(cx.wall(), cx.now(), agreed);
-        Some(self.ticker.stall.time(median, agreed, cx.now()))
+    fn time_for_ticks(&self, Common { machine, clocks, .. }: &Common, cx: &Cx) -> Option<Duration> {
+        let has_ticks =
+            !machine.timers().is_empty() && self.serves_as_leader() && self.has_quorum_of_clocks(clocks);
+        has_ticks.then(|| clocks.time(cx.wall(), cx.now(), machine.time()).max(machine.time()))
     }
 
     fn append_ticks(
