@@ -33,7 +33,8 @@ pub enum StoreError {
     },
     /// The lease has expired or was released, and another node may hold it.
     LeaseLost,
-    /// The leader's disk is full. For a read or a command, it can also be this node's disk.
+    /// The volumes of most voters are nearly full, so the store takes only the writes that remove data. Or the
+    /// leader's disk is completely full, and for a read or a command, that of this node.
     StorageFull,
     /// A size limit would be exceeded: 8 MiB for the map, 7 MiB for the leases, or
     /// [`MAX_BYTES`](super::Machine::MAX_BYTES) for a state machine.

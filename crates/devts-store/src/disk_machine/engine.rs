@@ -184,6 +184,10 @@ impl Engine {
         Ok(())
     }
 
+    pub(crate) fn reusable_bytes(&mut self) -> Outcome<u64> {
+        self.machine.reusable_bytes().map_err(failed("reusable_bytes"))
+    }
+
     /// A failure leaves the node running. Otherwise a follower that asks each node in turn could stop them
     /// all.
     pub(crate) fn image(&mut self) -> Result<Image, Postponed> {

@@ -19,6 +19,7 @@ pub(crate) trait AnyDiskMachine: Send {
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result;
     fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>>;
     fn is_import(&mut self) -> Result<bool>;
+    fn reusable_bytes(&mut self) -> Result<u64>;
 }
 
 /// The error of a batch that has not reached the machine, because this binary does not know a command in it.
@@ -68,6 +69,10 @@ impl<D: DiskMachine> AnyDiskMachine for D {
 
     fn is_import(&mut self) -> Result<bool> {
         DiskMachine::is_import(self)
+    }
+
+    fn reusable_bytes(&mut self) -> Result<u64> {
+        DiskMachine::reusable_bytes(self)
     }
 }
 

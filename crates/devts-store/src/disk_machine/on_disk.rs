@@ -38,6 +38,10 @@ impl<D: DiskMachine> Machine for OnDisk<D> {
         panic!("`OnDisk` has no state: call `DiskMachine::apply` instead")
     }
 
+    fn makes_room(command: &D::Command) -> bool {
+        D::makes_room(command)
+    }
+
     fn encode_reply(reply: D::Reply) -> Vec<u8> {
         D::encode_reply(reply)
     }

@@ -163,7 +163,8 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// Returns whether a command only removes data. The default is `false`.
     ///
     /// While the state exceeds [`MAX_BYTES`](Machine::MAX_BYTES), all other commands fail with
-    /// [`StoreError::Full`](super::StoreError::Full).
+    /// [`StoreError::Full`](super::StoreError::Full). While the volumes of the store are nearly full, they fail
+    /// with [`StoreError::StorageFull`](super::StoreError::StorageFull).
     fn makes_room(_command: &Self::Command) -> bool {
         false
     }

@@ -10,5 +10,6 @@ pub(crate) mod founding;
 pub(crate) mod initial_state;
 pub(crate) mod lag;
 pub(crate) mod rival;
+pub(crate) mod space;
 pub(crate) mod stuck;
 pub(crate) mod voting;

@@ -51,6 +51,7 @@ impl Member {
             failures_tolerated: working.len().saturating_sub(quorum) as u64,
             problem: self
                 .shortfall(working.len(), &broken, present.len(), cx)
+                .or_else(|| self.volume.problem().map(String::from))
                 .or_else(|| self.misplaced_vote(has_zones, cx)),
             survives_zone_loss: has_zones.then(|| survives_zone_loss(&zones, quorum)),
         }

@@ -17,6 +17,8 @@ impl Server {
             member.check_timer(&self.common, cx);
             member.observe_progress(&self.common, cx);
             member.log_new_leader(cx);
+            member.measure_volume(&self.common, cx);
+            member.review_supplies(&self.common, cx.now());
             member.retention.review_horizon(&member.replica);
         }
         self.track_interruption(cx);

@@ -12,6 +12,7 @@ use super::polled::Polled;
 use super::retention::Retention;
 use super::rollback::Reports;
 use super::succession::Succession;
+use super::volume::Volume;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::latency::DiskLatency;
 use crate::raft::replica::Replica;
@@ -45,6 +46,7 @@ pub(super) struct Member {
     pub(super) writes_checkpoint: bool,
     pub(super) latency: DiskLatency,
     pub(super) retention: Retention,
+    pub(super) volume: Volume,
     /// Set while commands are being moved to a scratch file.
     pub(super) spilling: Busy,
 
@@ -94,6 +96,7 @@ impl Member {
             has_joined_store,
             writes_checkpoint: false,
             latency: DiskLatency::default(),
+            volume: Volume::default(),
             spilling: Busy::default(),
             timer: ElectionTimer::default(),
             leader_contact: None,

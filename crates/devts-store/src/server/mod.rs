@@ -55,6 +55,7 @@ mod status;
 mod stuck;
 pub(crate) mod succession;
 mod usage;
+mod volume;
 
 use crate::disk_machine::erased::AnyDiskMachine;
 use crate::id::store_id;

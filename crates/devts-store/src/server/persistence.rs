@@ -69,7 +69,9 @@ impl Member {
     }
 
     fn process_output(&mut self, common: &mut Common, cx: &mut Cx) -> Result<(), Fault> {
-        while self.journal_state == JournalState::Idle && self.replica.has_output() {
+        while self.journal_state == JournalState::Idle
+            && (self.replica.has_output() || self.needs_early_checkpoint())
+        {
             let output = self.replica.take_output();
             let state = self.compact_log(common);
             if output.records.is_empty() && state.is_none() {
@@ -79,6 +81,7 @@ impl Member {
                 continue;
             }
             self.journal_state = JournalState::Writing;
+            self.volume.on_write(output.records.encoded.len());
             self.latency.begin(cx.now(), self.replica.extra_time_for_write(&output.records));
             let journal = self.journal.clone();
             let written = unblock_disk(cx, move || write(&journal, output.records, state));
@@ -114,6 +117,7 @@ impl Member {
             common.latencies.fsync.record(self.latency.end(cx)); // time spent waiting for free space is not latency
         }
         self.journal_state = JournalState::Idle;
+        self.measure_volume(common, cx);
         if !std::mem::replace(&mut self.has_joined_store, true) {
             self.announce(common, cx);
         }

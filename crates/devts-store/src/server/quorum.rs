@@ -65,7 +65,7 @@ impl Member {
         !self.known.is_superseded() && self.is_quorum_present()
     }
 
-    fn is_voter_present(&self, disk: DiskId) -> bool {
+    pub(super) fn is_voter_present(&self, disk: DiskId) -> bool {
         disk == self.known.me || self.known.members.is_available(disk, self.replica.founders())
     }
 }

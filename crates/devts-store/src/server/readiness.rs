@@ -85,9 +85,15 @@ impl Server {
     /// An election does not affect readiness, because calls wait for it.
     pub(super) fn objection(&self, cx: &Cx) -> Option<Objection> {
         if let Some(reason) = self.own_problem(cx) {
-            return Some(Objection { reason, can_serve: false });
+            return Some(Objection { reason, can_serve: self.shares_full_disk(cx) });
         }
         Some(Objection { reason: self.unavailability(cx)?, can_serve: self.common.readiness.is_startup_over })
+    }
+
+    /// Returns whether this node's disk is full, and the other instances cannot serve the store either.
+    fn shares_full_disk(&self, cx: &Cx) -> bool {
+        let is_shared = |member: &Member| member.is_quorum_exhausted(&self.common, cx.now());
+        self.is_disk_full() && !self.is_superseded() && self.phase.member().is_some_and(is_shared)
     }
 
     /// Returns why requests must not go to this instance.
@@ -160,6 +166,8 @@ impl Server {
         Some(if self.common.host.is_far_behind(cx.now()) {
             // A slow command delays all nodes, so it must not take them out of the load balancer.
             "the store's state machine is far behind its Raft log".into()
+        } else if let Some(shortage) = member.and_then(|member| member.volume.problem()) {
+            shortage.into()
         } else if readiness.has_caught_up {
             let is_behind = member.is_some_and(|member| member.lag.is_far_behind(cx.now()));
             is_behind.then(|| {

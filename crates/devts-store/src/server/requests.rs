@@ -4,7 +4,7 @@ use super::Server;
 use super::context::Cx;
 use super::member::Member;
 use crate::raft::message::{ClientResponse, Refusal};
-use crate::storage::map::Write;
+use crate::storage::map::{Namespace, Write};
 use crate::storage::record::Position;
 use crate::waiters::writers::Writer;
 use devts::handlers::Reply;
@@ -24,7 +24,10 @@ impl Member {
     }
 
     fn refusal(&self, write: &Write) -> Option<Refusal> {
-        self.refusal_of_any_proposal().or_else(|| self.writers.refusal(write, self.replica.map()))
+        let adds_data = write.value.is_some() && matches!(Namespace::of(&write.key), Namespace::Users);
+        self.refusal_of_any_proposal()
+            .or_else(|| (adds_data && self.volume.is_store_full()).then_some(Refusal::StorageFull))
+            .or_else(|| self.writers.refusal(write, self.replica.map()))
     }
 }
 

@@ -11,6 +11,7 @@ use super::member::Member;
 use crate::raft::message::{Body, ClientRequest, ClientResponse, Packet};
 use crate::raft::replica::Replica;
 use crate::rules::rival::Rival;
+use crate::rules::space::Supply;
 use crate::rules::voting::{Voter, has_lost_end_of_log, is_rolled_back};
 use crate::storage::progress::{OwnProgress, Progress, Remembered};
 use crate::storage::record::{DiskId, Position};
@@ -39,6 +40,8 @@ pub(crate) struct ProgressReport {
     /// See [`Member::is_stalled`]. Without the default, the schema of the event would change.
     #[serde(default)]
     is_stalled: bool,
+    #[serde(default)]
+    supply: Supply,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -77,6 +80,10 @@ struct Exchange {
     abstains_until: Duration,
     /// Likewise, until when the peer counts as stalled.
     stalled_until: Duration,
+    /// Likewise, the space that the peer has, and until when that counts.
+    supply: (Supply, Duration),
+    /// The space of this node in its last report to the peer.
+    reported_supply: Supply,
 }
 
 /// The state of a node that knows that its disk was rolled back.
@@ -185,13 +192,16 @@ impl Reports {
 impl Server {
     /// Records a peer's report. Returns `None` without a replica, so that the peer retries.
     pub(crate) fn on_report(&mut self, report: ProgressReport, now: Duration) -> Option<ProgressResponse> {
-        let ProgressReport { disk, progress, is_abstaining, is_stalled } = report;
-        let Member { reports, replica, known, .. } = self.phase.member_mut()?;
-        if let Some(exchange) = reports.exchanges.get_mut(&disk) {
+        let ProgressReport { disk, progress, is_abstaining, is_stalled, supply } = report;
+        let member = self.phase.member_mut()?;
+        if let Some(exchange) = member.reports.exchanges.get_mut(&disk) {
             let until = |holds| if holds { now + 3 * INTERVAL } else { Duration::ZERO };
             exchange.abstains_until = until(is_abstaining);
             exchange.stalled_until = until(is_stalled);
+            exchange.supply = (supply, until(true));
         }
+        member.review_supplies(&self.common, now);
+        let Member { reports, replica, known, .. } = member;
         let remembered = reports.remembered.peers.entry(disk).or_default();
         let before = std::mem::replace(remembered, remembered.merged(progress));
         reports.has_unsaved_changes |= *remembered != before;
@@ -240,6 +250,15 @@ impl Member {
             } else {
                 self.reports.exchanges.get(&disk).is_some_and(|exchange| now < exchange.stalled_until)
             }
+    }
+
+    /// Returns how much space a disk, which may be this node's, is known to have.
+    pub(super) fn supply_of(&self, disk: DiskId, common: &Common, now: Duration) -> Supply {
+        match self.reports.exchanges.get(&disk).map(|exchange| exchange.supply) {
+            _ if disk == self.known.me => self.supply(common),
+            Some((supply, until)) if now < until => supply,
+            _ => Supply::Ample,
+        }
     }
 
     fn voter(&self) -> Voter {
@@ -295,7 +314,7 @@ impl Member {
             exchange.last.take_if(|_| !present.contains(disk)); // its log may grow while it is out of sight
         }
         for disk in &present {
-            self.report_to(*disk, is_voter(&self.known.me), cx);
+            self.report_to(*disk, is_voter(&self.known.me), common, cx);
         }
         let reports = &mut self.reports;
         if cx.now() >= reports.next_save && std::mem::take(&mut reports.has_unsaved_changes) {
@@ -310,24 +329,27 @@ impl Member {
         self.review_abstention(cx);
     }
 
-    fn report_to(&mut self, peer: DiskId, is_voter: bool, cx: &Cx) {
+    fn report_to(&mut self, peer: DiskId, is_voter: bool, common: &Common, cx: &Cx) {
         let Some(node) = self.known.members.node(peer) else { return };
         let is_stalled = is_voter && self.is_stalled(self.known.me, cx.now());
         let is_abstaining = self.known.rollback.is_abstaining();
+        let supply = if is_voter { self.supply(common) } else { Supply::Ample };
         let reports = &mut self.reports;
         let exchange = reports.exchanges.entry(peer).or_default();
         // Until the peer has said what it remembers, a newer report would be mistaken for an earlier one.
         let unchecked = reports.opened_with.filter(|_| exchange.confirmed.is_none());
         let progress = if unchecked.is_some() { reports.first_report } else { reports.durable };
         let has_news = is_voter && exchange.confirmed != Some(progress);
-        let is_needed =
-            unchecked.is_some() || has_news || is_stalled || is_abstaining || self.known.is_superseded();
-        if !is_needed || cx.now() < exchange.next_report {
+        let has_problem =
+            is_stalled || is_abstaining || supply != Supply::Ample || self.known.is_superseded();
+        let is_due = (unchecked.is_some() || has_news || has_problem) && cx.now() >= exchange.next_report;
+        let has_supply_changed = std::mem::replace(&mut exchange.reported_supply, supply) != supply;
+        if !is_due && !has_supply_changed {
             return;
         }
         exchange.next_report = cx.now() + INTERVAL;
         let handle = cx.handle();
-        let report = ProgressReport { disk: self.known.me, progress, is_abstaining, is_stalled };
+        let report = ProgressReport { disk: self.known.me, progress, is_abstaining, is_stalled, supply };
         let response = async move { handle.request(node, report).timeout(INTERVAL).await };
         self.then(cx, response, move |member, common, cx, response| {
             let Some(exchange) = member.reports.exchanges.get_mut(&peer) else { return Ok(()) };

@@ -127,6 +127,11 @@ impl Writers {
         self.waiting.insert(at, writer);
     }
 
+    /// Returns the size of the uncommitted commands.
+    pub(crate) fn command_bytes(&self) -> usize {
+        self.command_load.bytes
+    }
+
     /// Returns how many further bytes of commands may be appended.
     pub(crate) fn capacity_for_commands(&self) -> usize {
         MAX_WAITING.bytes.saturating_sub(self.command_load.bytes)

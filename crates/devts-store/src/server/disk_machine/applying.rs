@@ -138,7 +138,10 @@ impl Worker {
     fn start_next_job(&mut self, triage: &Triage, cx: &Cx) {
         // A failed sync would stop the node, so none is attempted on a disk that is known to be full.
         let may_sync = self.files.synced != self.files.applied && self.full_disk_retry.is_none();
-        if may_sync && (cx.now() >= self.next_sync || self.unsynced_bytes >= SYNC_BYTES) {
+        let sync_bytes = self.tight.as_ref().map_or(SYNC_BYTES, |tight| tight.sync_bytes);
+        if self.must_measure_files() {
+            self.measure_files(cx);
+        } else if may_sync && (cx.now() >= self.next_sync || self.unsynced_bytes >= sync_bytes) {
             self.jobs.run(cx, Engine::sync, |server, cx, ()| {
                 let worker = server.common.host.worker();
                 worker.unsynced_bytes = 0;

@@ -35,6 +35,10 @@ impl Worker {
         self.full_disk_retry.is_some()
     }
 
+    pub(in crate::server) fn backlog_bytes(&self) -> usize {
+        self.backlog.bytes()
+    }
+
     /// Returns why this node cannot add a command to its backlog.
     pub(in crate::server) fn backlog_refusal(&self) -> Option<Refusal> {
         let refusal = if self.is_disk_full() { Refusal::StorageFull } else { Refusal::Busy };

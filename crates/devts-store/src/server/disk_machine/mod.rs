@@ -29,6 +29,7 @@ pub(crate) mod repair;
 mod reports;
 mod review;
 mod sampling;
+mod space;
 mod transfers;
 
 use crate::disk_machine::backlog::Backlog;
@@ -44,6 +45,7 @@ use futures_channel::oneshot::Sender;
 use jobs::Jobs;
 use leadership::SnapshotFailures;
 use sampling::Sampler;
+use space::Tight;
 use std::collections::BTreeMap;
 use std::sync::Weak;
 use std::time::Duration;
@@ -65,6 +67,7 @@ pub(super) struct Worker {
     next_sync: Duration,
     /// When to retry, while the machine's disk is full.
     full_disk_retry: Option<Duration>,
+    tight: Option<Tight>,
     /// The local callers that wait for the machine, by the index of the command that they need.
     waiters: BTreeMap<u64, Vec<Sender<Result<u64, StoreError>>>>,
     /// When a follower that refuses entries next responds to its leader.

@@ -83,6 +83,23 @@ impl Host {
         self.disk()?.backlog_refusal()
     }
 
+    /// Returns the size of the committed commands that the machine has yet to apply.
+    pub(in crate::server) fn backlog_bytes(&self) -> usize {
+        self.disk().map_or(0, Worker::backlog_bytes)
+    }
+
+    /// Returns the free space within the machine's files, as far as it is known.
+    pub(in crate::server) fn reusable_bytes(&self) -> u64 {
+        self.disk().map_or(0, Worker::reusable_bytes)
+    }
+
+    /// Takes the limit for unsynced commands while space is tight.
+    pub(in crate::server) fn set_tight_limit(&mut self, limit: Option<usize>) {
+        if let Some(worker) = self.disk_mut() {
+            worker.set_tight_limit(limit);
+        }
+    }
+
     /// Returns whether the machine's own disk is full, which need not be that of the journal.
     pub(in crate::server) fn is_disk_full(&self) -> bool {
         self.disk().is_some_and(Worker::is_disk_full)

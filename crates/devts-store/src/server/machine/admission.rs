@@ -41,7 +41,8 @@ fn hold(member: Option<&Member>, common: &Common, makes_room: bool, now: Duratio
     // A peer reports its clock together with its vocabulary, so this node also knows which commands are new.
     let is_ready =
         |member: &Member| member.is_quorum_present() && member.has_quorum_of_clocks(&common.clocks);
-    match common.host.hold(member, &common.machine, makes_room, now) {
+    let of_volumes = member.filter(|_| !makes_room).and_then(|member| member.volume.hold(now));
+    match of_volumes.or_else(|| common.host.hold(member, &common.machine, makes_room, now)) {
         None if !common.machine.callers.has_capacity() => Some(Hold::Retry(StoreError::Busy)),
         None if !member.is_some_and(is_ready) => Some(Hold::Retry(StoreError::NoMajority)),
         of_host => of_host,

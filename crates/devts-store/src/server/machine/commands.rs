@@ -4,7 +4,7 @@ use crate::error::StoreError;
 use crate::machine::callers::Callers;
 use crate::machine::callers::call::Call;
 use crate::machine::callers::sent::{Batch, Sendable};
-use crate::machine::envelope;
+use crate::machine::envelope::{self, Envelope};
 use crate::raft::message::Refusal;
 use crate::raft::timer::extra_time;
 use crate::server::Server;
@@ -83,8 +83,13 @@ impl Member {
         let mut count = 0;
         let mut bytes = 0;
         // The last command may exceed the capacity, or small ones could keep a large one out.
-        let capacity = self.writers.capacity_for_commands();
+        let in_progress = self.writers.command_bytes() + common.host.backlog_bytes();
+        let capacity = self.writers.capacity_for_commands().min(self.volume.capacity(in_progress));
         for payload in payloads {
+            // The caller's node checks this too, but may learn of it later.
+            if self.volume.is_store_full() && may_add_data(&payload, common) {
+                refused.get_or_insert(Refusal::StorageFull);
+            }
             let proposal = Proposal::Command(Command { term, payload });
             if refused.is_some() || bytes >= capacity {
                 refused.get_or_insert(Refusal::Busy);
@@ -156,6 +161,12 @@ impl Member {
             });
         }
     }
+}
+
+/// A tick does not count, because timers also remove data.
+fn may_add_data(payload: &[u8], common: &Common) -> bool {
+    let command = Envelope::decode(payload).and_then(|envelope| envelope.command);
+    command.is_some_and(|command| (common.machine_type.makes_room)(&command) != Some(true))
 }
 
 /// Returns the payloads of the log entries. They share one buffer, because they also leave the log together.

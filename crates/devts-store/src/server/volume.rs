@@ -1,0 +1,158 @@
+//! Measures the volume of a member, and limits the store as [`rules::space`](crate::rules::space) decides.
+
+use super::common::Common;
+use super::context::Cx;
+use super::host::condition::Hold;
+use super::member::Member;
+use crate::error::StoreError;
+use crate::rules::space::{Budget, Supply};
+use crate::support::logging::log_line;
+use devts::rt::Space;
+use devts::toolkit::{format_size, unblock_disk};
+use log::Level;
+use std::time::Duration;
+
+const LOG_TARGET: &str = "devts_nodes::store::server::disk";
+
+/// The longest interval between two measurements.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Commands wait this long before they are refused, because a sync and a checkpoint may free up enough space.
+const GRACE: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Default)]
+pub(super) struct Volume {
+    /// `None` if the size of the volume is unknown or unlimited.
+    budget: Option<Budget>,
+    /// The bytes that were written to the journal since that measurement started.
+    written: u64,
+    is_measuring: bool,
+    next_measurement: Duration,
+    is_short: bool,
+    /// Since when the store has taken only the writes that remove data.
+    is_store_full_since: Option<Duration>,
+}
+
+impl Volume {
+    pub(super) fn on_write(&mut self, bytes: usize) {
+        self.written += bytes as u64;
+    }
+
+    /// See [`Budget::tight_limit`].
+    pub(super) fn tight_limit(&self) -> Option<usize> {
+        self.budget?.tight_limit()
+    }
+
+    /// Returns how many further bytes of commands a leader may append, beside those `in_progress`.
+    pub(super) fn capacity(&self, in_progress: usize) -> usize {
+        let allowance = self.budget.map_or(u64::MAX, |budget| budget.allowance(self.written));
+        usize::try_from(allowance).unwrap_or(usize::MAX).saturating_sub(in_progress)
+    }
+
+    pub(super) fn is_store_full(&self) -> bool {
+        self.is_store_full_since.is_some()
+    }
+
+    /// Returns why a command that may add data cannot be sent.
+    pub(super) fn hold(&self, now: Duration) -> Option<Hold> {
+        let is_final = now >= self.is_store_full_since? + GRACE;
+        Some(if is_final {
+            Hold::Refuse(StoreError::StorageFull)
+        } else {
+            Hold::Retry(StoreError::StorageFull)
+        })
+    }
+
+    /// Describes a shortage of the store or of this node.
+    pub(super) fn problem(&self) -> Option<&'static str> {
+        if self.is_store_full() {
+            Some(
+                "the store's volumes are nearly full, so it only serves reads and removes data. Delete data, or enlarge them",
+            )
+        } else {
+            self.is_short
+                .then_some("the volume of a replica is nearly full. Free up space on it, or enlarge it")
+        }
+    }
+}
+
+impl Member {
+    pub(super) fn supply(&self, common: &Common) -> Supply {
+        if self.is_journal_full() || common.host.is_disk_full() {
+            Supply::Exhausted
+        } else if self.volume.is_short {
+            Supply::Short
+        } else {
+            Supply::Ample
+        }
+    }
+
+    /// Starts a measurement if one is due.
+    pub(super) fn measure_volume(&mut self, common: &Common, cx: &Cx) {
+        let volume = &mut self.volume;
+        let is_outdated = volume.budget.is_some_and(|budget| budget.is_outdated(volume.written));
+        if volume.is_measuring || (!is_outdated && cx.now() < volume.next_measurement) {
+            return;
+        }
+        volume.is_measuring = true;
+        let written = volume.written;
+        let backlog = common.host.backlog_bytes() as u64;
+        let disk = common.directory.disk.clone();
+        self.then(
+            cx,
+            unblock_disk(cx, move || disk.space()),
+            move |member, common, cx, space: Option<Space>| {
+                member.volume.written -= written;
+                member.on_measured(space.map(|space| Budget { space, backlog }), common, cx);
+                Ok(())
+            },
+        );
+    }
+
+    fn on_measured(&mut self, budget: Option<Budget>, common: &mut Common, cx: &Cx) {
+        let volume = &mut self.volume;
+        volume.budget = budget;
+        volume.is_measuring = false;
+        let tight_limit = volume.tight_limit();
+        // The state machine changes the space too, and a shortage should end promptly.
+        volume.next_measurement = cx.now() + if tight_limit.is_some() { INTERVAL / 10 } else { INTERVAL };
+        let short = budget.filter(|budget| budget.is_short(common.host.reusable_bytes(), volume.is_short));
+        common.host.set_tight_limit(tight_limit);
+        if std::mem::replace(&mut volume.is_short, short.is_some()) != short.is_some() {
+            log_shortage(short, cx);
+            self.review_supplies(common, cx.now());
+            self.review_progress(common, cx); // the peers must know before the reserve is used up
+        }
+        if tight_limit.is_some() {
+            self.give_up_retained_log("its volume has little free space", common, cx);
+        }
+    }
+
+    /// Decides whether the store is full. One small volume does not limit the others.
+    pub(super) fn review_supplies(&mut self, common: &Common, now: Duration) {
+        let is_ample = |disk| self.supply_of(disk, common, now) == Supply::Ample;
+        let is_full = self.is_quorum_present()
+            && !self.replica.is_quorum(|disk| self.is_voter_present(disk) && is_ample(disk));
+        let since = &mut self.volume.is_store_full_since;
+        *since = is_full.then_some(since.unwrap_or(now));
+    }
+
+    /// Returns whether a quorum is running, but so many of its disks are full that no node can serve the store.
+    pub(super) fn is_quorum_exhausted(&self, common: &Common, now: Duration) -> bool {
+        let works =
+            |disk| self.is_voter_present(disk) && self.supply_of(disk, common, now) != Supply::Exhausted;
+        self.is_quorum_present() && !self.replica.is_quorum(works)
+    }
+}
+
+fn log_shortage(short: Option<Budget>, cx: &Cx) {
+    let Some(budget) = short else {
+        return log_line(cx, Level::Info, LOG_TARGET, "the store's volume has enough free space again");
+    };
+    let text = format!(
+        "the store's volume is nearly full: {} are free, and the reserve is {}. While that holds for most voters, \
+         the store only serves reads and removes data. Delete data, or enlarge the volume",
+        format_size(budget.space.available as usize),
+        format_size(budget.reserve() as usize)
+    );
+    log_line(cx, Level::Warn, LOG_TARGET, text);
+}
