@@ -156,6 +156,14 @@ impl DiskMachine for Tables {
         Ok(Some((COMPARED_ENCODING, Snapshot::new(snapshot.chain(keys)))))
     }
 
+    fn is_import(&mut self) -> Result<bool> {
+        Ok(self.changes_after(0)?.next().is_some())
+    }
+
+    fn makes_room(command: &Command) -> bool {
+        matches!(command, Command::Set(_, None))
+    }
+
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
         let transaction = begin_write(&self.0)?;
         transaction.delete_table(CHANGES)?;

@@ -8,8 +8,6 @@ const TABLES: &str = "SELECT name, type = 'virtual', wr FROM pragma_table_list W
 /// A name for the rowid that no column of the table hides.
 const ROWID_NAME: &str = "SELECT column1 FROM (VALUES ('rowid'), ('_rowid_'), ('oid'))
                           WHERE column1 NOT IN (SELECT lower(name) FROM pragma_table_xinfo(?))";
-/// The size of a new database, which has a page for the schema and one for the position.
-const NEW_DATABASE_BYTES: u32 = 2 * 4096;
 
 /// Refuses what would stop every replica, or make them differ.
 pub(crate) fn check(connection: &Connection) -> Result {
@@ -48,13 +46,7 @@ fn has_largest_rowid(connection: &Connection, table: &str) -> Result<bool> {
     Ok(connection.prepare(&select)?.exists([])?)
 }
 
-/// The store starts from the largest database, and one with small pages can be smaller than the new ones of the
-/// other instances. Its table for the position then gets a row that only takes space.
-pub(crate) fn outgrow_new_databases(connection: &Connection) -> Result {
-    if connection.pragma_query_value(None, "page_size", |row| row.get::<_, u32>(0))? < 4096 {
-        connection.execute_batch(&format!(
-            "CREATE TABLE IF NOT EXISTS _devts AS SELECT NULL AS position, zeroblob({NEW_DATABASE_BYTES}) AS padding"
-        ))?;
-    }
-    Ok(())
+/// Returns whether the database has anything besides the table for the position.
+pub(crate) fn has_schema(connection: &Connection) -> Result<bool> {
+    Ok(connection.prepare("SELECT 1 FROM sqlite_schema WHERE tbl_name != '_devts'")?.exists([])?)
 }

@@ -112,6 +112,20 @@ impl DiskMachine for Sqlite {
         installed.map_err(retry_if_full)
     }
 
+    fn is_import(&mut self) -> Result<bool> {
+        import::has_schema(&self.writer.connection)
+    }
+
+    fn makes_room(request: &Request) -> bool {
+        request.only_removes_data()
+    }
+
+    /// The file never shrinks.
+    fn reusable_bytes(&mut self) -> Result<u64> {
+        let pragma = |name| self.writer.connection.pragma_query_value(None, name, |row| row.get::<_, u32>(0));
+        Ok(u64::from(pragma("freelist_count")?) * u64::from(pragma("page_size")?))
+    }
+
     fn encode_reply(results: Vec<Value>) -> Vec<u8> {
         Value::from(results).to_string().into_bytes()
     }
@@ -194,7 +208,6 @@ fn open_writer(files: &Files) -> Result<Session> {
     if !has_position_table(&connection)? || position(&connection)?.is_none() {
         on_large_stack(|| import::check(&connection))
             .map_err(|error| Error::msg(format!("cannot import {}: {error}", path.display())))?;
-        import::outgrow_new_databases(&connection)?;
     }
     connection.execute_batch(
         "PRAGMA journal_mode = WAL;

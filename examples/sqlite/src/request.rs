@@ -22,6 +22,9 @@ const DUMP_SETUP: [&str; 4] = [
     "create table if not exists sqlite_sequence",
 ];
 
+/// The statements that a store on full volumes still accepts.
+const REMOVALS: [&str; 4] = ["delete", "drop", "begin", "commit"];
+
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Request {
     /// A JSON array. Each item is `"SQL"`, `["SQL", value, ..]` or `["SQL", {"name": value, ..}]`, with one
@@ -66,6 +69,19 @@ impl Request {
             revision: Revision::First,
             use_revision: Some(revision),
         }
+    }
+
+    /// Returns whether all statements are `DELETE` or `DROP`, apart from those of a transaction.
+    pub(crate) fn only_removes_data(&self) -> bool {
+        let removes = |statement: &str| REMOVALS.iter().any(|keyword| sql::starts_with(statement, keyword));
+        let item_removes = |item: &Value| match item.get(0).unwrap_or(item) {
+            Value::Array(script) => script.iter().filter_map(Value::as_str).all(removes),
+            statement => statement.as_str().is_some_and(removes),
+        };
+        // The first word rules out an ordinary write, which then need not be parsed.
+        removes(self.statements.trim_start_matches(['[', '"']))
+            && serde_json::from_str(&self.statements)
+                .is_ok_and(|items: Vec<Value>| items.iter().all(item_removes))
     }
 
     /// Fails with a message for the client if the body is not an array of statements in rqlite's JSON.

@@ -4,6 +4,7 @@ mod compared;
 mod generator;
 mod imports;
 mod random;
+mod removals;
 mod repeated;
 mod results;
 mod schemas;

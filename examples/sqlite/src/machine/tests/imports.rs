@@ -122,10 +122,10 @@ fn a_database_on_which_replicas_would_stop_or_differ_is_refused() {
 }
 
 #[test]
-fn a_database_with_small_pages_has_a_larger_snapshot_than_a_new_one() {
-    let size = |replica: &mut Replica| replica.machine.snapshot().unwrap().flat_map(Result::unwrap).count();
+fn any_database_with_a_table_is_declared_as_an_import() {
     let mut small = Replica::imported("PRAGMA page_size = 512; CREATE TABLE t (v)");
-    assert!(size(&mut small) > size(&mut Replica::open(Directory::new())));
+    assert!(small.machine.is_import().unwrap());
+    assert!(!Replica::open(Directory::new()).reopen().machine.is_import().unwrap());
     assert_eq!(small.machine.applied().unwrap(), None);
     small.run("INSERT INTO t VALUES (1)");
     assert_eq!(small.reopen().machine.applied().unwrap().unwrap(), b"applied");
