@@ -109,8 +109,8 @@ impl Clocks {
 pub(crate) struct Stall {
     /// The time of the store, and our monotonic clock, when the measurement started.
     start: Option<(Duration, Duration)>,
-    /// The time of the last command at the previous observation.
-    agreed: Duration,
+    /// The index of the last command at the previous observation.
+    index: u64,
 }
 
 /// During a [`Stall`], the time loses one part in this many.
@@ -124,9 +124,9 @@ impl Stall {
         self.start.map(|(time, since)| time.saturating_add(now - since - (now - since) / SLEW))
     }
 
-    /// Starts, continues or ends the measurement. `agreed` is the time of the last command.
-    pub(crate) fn observe(&mut self, median: Duration, agreed: Duration, now: Duration) {
-        let is_new_command = std::mem::replace(&mut self.agreed, agreed) != agreed;
+    /// Starts, continues or ends the measurement. The last command has the time `agreed`, and this index.
+    pub(crate) fn observe(&mut self, median: Duration, agreed: Duration, index: u64, now: Duration) {
+        let is_new_command = std::mem::replace(&mut self.index, index) != index;
         // A node that has just started measures from the last command, however old that is. The others follow
         // it, or the time would leap forward with their next command, and a TTL that it has set would end early.
         let agrees = |measured| measured >= agreed && !(is_new_command && measured - agreed > MAX_LEAD);
@@ -143,7 +143,7 @@ mod tests {
     /// Returns the time for a command. All values are in seconds.
     fn time(stall: &mut Stall, median: f64, agreed: f64, now: f64) -> f64 {
         let [median, agreed, now] = [median, agreed, now].map(Duration::from_secs_f64);
-        stall.observe(median, agreed, now);
+        stall.observe(median, agreed, agreed.as_secs(), now);
         stall.time(now).unwrap_or(median).max(agreed).as_secs_f64()
     }
 

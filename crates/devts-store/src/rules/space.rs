@@ -33,7 +33,7 @@ pub(crate) enum Supply {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Budget {
     pub(crate) space: Space,
-    /// The size of the commands that the state machine had yet to apply.
+    /// The size of the commands in the Raft log that the state machine had yet to apply.
     pub(crate) backlog: u64,
 }
 

@@ -132,8 +132,8 @@ impl Server {
         self.report_differing_imports(cx);
         let Phase::Blank(blank) = &mut self.phase else { return None };
         let offers = blank.known.offers(&self.common, cx);
-        let Some(founders) = blank.census(nodes, cx).founders().filter(|_| offers.obstacle().is_none())
-        else {
+        let may_found = offers.obstacle().is_none() && !self.common.replacement.is_pending();
+        let Some(founders) = blank.census(nodes, cx).founders().filter(|_| may_found) else {
             return Some(self.missing_store_reason(cx));
         };
         match blank.prepare_founding(&mut self.common, cx) {

@@ -42,16 +42,18 @@ impl Server {
     fn hello(&self, wants_response: bool, cx: &Cx) -> Option<Hello> {
         match &self.phase {
             Phase::Closed(_) => None,
-            Phase::Blank(blank) => Some(blank.hello(wants_response)),
+            Phase::Blank(blank) => Some(blank.hello(wants_response, &self.common)),
             Phase::Member(member) => Some(member.hello(wants_response, cx)),
         }
     }
 }
 
 impl Blank {
-    fn hello(&self, wants_response: bool) -> Hello {
+    fn hello(&self, wants_response: bool, common: &Common) -> Hello {
         let disk = self.known.me;
-        let blank = self.known.members.blank(disk);
+        // No founder acts unless all nodes report the same blank disks.
+        let blank =
+            if common.replacement.is_pending() { BTreeSet::new() } else { self.known.members.blank(disk) };
         Hello { disk, founders: BTreeSet::new(), blank, serving_index: None, wants_response }
     }
 }

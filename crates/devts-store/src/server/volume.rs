@@ -16,6 +16,8 @@ const LOG_TARGET: &str = "devts_nodes::store::server::disk";
 
 /// The longest interval between two measurements.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The size of the commands that a leader lets be in progress before its first measurement.
+const FIRST_ALLOWANCE: u64 = 256 << 10;
 /// Commands wait this long before they are refused, because a sync and a checkpoint may free up enough space.
 const GRACE: Duration = Duration::from_secs(2);
 
@@ -25,6 +27,7 @@ pub(super) struct Volume {
     budget: Option<Budget>,
     /// The bytes that were written to the journal since that measurement started.
     written: u64,
+    is_measured: bool,
     is_measuring: bool,
     next_measurement: Duration,
     is_short: bool,
@@ -44,7 +47,8 @@ impl Volume {
 
     /// Returns how many further bytes of commands a leader may append, beside those `in_progress`.
     pub(super) fn capacity(&self, in_progress: usize) -> usize {
-        let allowance = self.budget.map_or(u64::MAX, |budget| budget.allowance(self.written));
+        let without_budget = if self.is_measured { u64::MAX } else { FIRST_ALLOWANCE };
+        let allowance = self.budget.map_or(without_budget, |budget| budget.allowance(self.written));
         usize::try_from(allowance).unwrap_or(usize::MAX).saturating_sub(in_progress)
     }
 
@@ -95,7 +99,7 @@ impl Member {
         }
         volume.is_measuring = true;
         let written = volume.written;
-        let backlog = common.host.backlog_bytes() as u64;
+        let backlog = (self.replica.unapplied_bytes() + common.host.backlog_bytes()) as u64;
         let disk = common.directory.disk.clone();
         self.then(
             cx,
@@ -111,6 +115,7 @@ impl Member {
     fn on_measured(&mut self, budget: Option<Budget>, common: &mut Common, cx: &Cx) {
         let volume = &mut self.volume;
         volume.budget = budget;
+        volume.is_measured = true;
         volume.is_measuring = false;
         let tight_limit = volume.tight_limit();
         // The state machine changes the space too, and a shortage should end promptly.

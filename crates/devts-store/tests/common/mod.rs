@@ -6,6 +6,7 @@ pub(crate) mod directories;
 pub(crate) mod hosts;
 pub(crate) mod lease_work;
 pub(crate) mod logs;
+pub(crate) mod recovery;
 pub(crate) mod sources;
 pub(crate) mod stores;
 pub(crate) mod trail;

@@ -8,6 +8,7 @@ use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{Faults, Run, Shared, Sim, seeds};
 use devts_store::{Store, StoreHandle, status};
+use futures_util::future::try_join_all;
 use std::time::Duration;
 
 const TASKS: u64 = 8;
@@ -82,5 +83,36 @@ fn write_before_bootstrap_fails_with_an_explanation() {
             assert!(error.to_string().contains("first start"), "{error}");
             Ok(())
         });
+    });
+}
+
+#[test]
+fn first_start_completes_whichever_single_instance_may_bootstrap() {
+    for permitted in 0..3 {
+        with_hosts(1, async |_, hosts| {
+            let start = async |index: usize| {
+                let store = Store::on(Runtime::disk(&hosts[index], "store".as_ref())?);
+                let node = devts::join("n1:4000,n2:4000,n3:4000", store).expect(3).bind(4000);
+                Result::Ok(node.bootstrap(index == permitted).runtime(hosts[index].clone()).await?)
+            };
+            for node in try_join_all((0..3).map(start)).await? {
+                StoreHandle::from(node).put("key", "value").await?;
+            }
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn non_voter_does_not_permit_an_empty_store() {
+    with_hosts(2, async |_, hosts| {
+        let start = async |index: usize| {
+            let store = Store::on(Runtime::disk(&hosts[index], "store".as_ref())?);
+            let node = devts::join("n1:4000,n2:4000,n3:4000", store).expect(2).bind(4000);
+            Result::Ok(node.vote(index < 2).bootstrap(index == 2).runtime(hosts[index].clone()).await?)
+        };
+        let nodes = try_join_all((0..3).map(start)).await?;
+        assert!(StoreHandle::from(nodes[0].clone()).put("key", "value").await.is_err());
+        Ok(())
     });
 }

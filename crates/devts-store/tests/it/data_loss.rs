@@ -1,6 +1,7 @@
 //! Tests of `Store` disks that have lost data, because they were restored from old copies or disk images.
 
 use crate::logs;
+use crate::recovery::must_recover;
 use crate::stores::{leader, start, store_on};
 use crate::workload::completes_within;
 use devts::Result;
@@ -170,6 +171,7 @@ fn crashes_and_power_losses_are_not_mistaken_for_an_old_copy() {
         logs::capture();
         sim.joining(3, start);
         sim.faults(Faults::all());
+        must_recover(sim);
         sim.always("no node suspects its disk", || logs::count(NOTICED) == 0);
         sim.workload(async move |run: Run<Store>| {
             while !run.is_over() {

@@ -1,6 +1,7 @@
 //! Helpers for stores with zones and non-voters, and a test of both under random faults and deployments.
 
 use crate::hosts::SECOND;
+use crate::recovery::must_recover;
 use crate::trail::{Trail, pipeline};
 use devts::rt::Runtime;
 use devts::sim::{self, Faults, Run, Shared, Sim, World, seeds};
@@ -131,6 +132,7 @@ fn non_voters_zones_and_moves_hold_under_random_faults() {
         });
         sim.always("the trail is linearizable", move || check.verdict());
         sim.faults(Faults::all());
+        must_recover(sim);
         sim.lasting(20 * SECOND);
         let leaders = Leaders::default();
         for index in [0, 1, 4] {

@@ -6,6 +6,7 @@ mod wrong_clocks;
 
 use crate::lease_work::on_each_start;
 use crate::logs;
+use crate::recovery::must_recover;
 use crate::stores::{start, start_single_node, store_on};
 use crate::workload::completes_within;
 use devts::operations::Task;
@@ -487,6 +488,7 @@ fn every_due_time_has_exactly_one_outcome_under_faults() {
         sim.joining(3, start);
         sim.cold_start();
         sim.faults(Faults::all().clocks(false));
+        must_recover(sim);
         let retries = (sim.seed() % 2) as u32;
         let finished = Shared::<BTreeSet<u64>>::default();
         for node in 0..3 {

@@ -2,6 +2,7 @@
 
 use crate::hosts::{SECOND, start, start_all, start_in, stop_all, with_hosts};
 use crate::logs;
+use crate::recovery::must_recover;
 use crate::stores::leader;
 use crate::workload::completes_within;
 use devts::FeedItem;
@@ -217,6 +218,7 @@ fn timers_fire_exactly_once_under_all_faults() {
         let confirmed = confirmed.clone();
         sim.cold_start();
         sim.faults(Faults::all());
+        must_recover(sim);
         sim.eventually("all timers have fired", 60 * SECOND, move || check.pending_timers() == 0);
         sim.workload(async move |run: Cluster| {
             while !run.is_over() {

@@ -1,6 +1,7 @@
 //! Tests that a state machine is linearizable, and that each command is applied at most once, in simulated
 //! clusters.
 
+use crate::recovery::must_recover;
 use crate::stores::leader;
 use crate::workload::completes_within;
 use devts::settings::OnPanic;
@@ -107,6 +108,7 @@ fn state_machine_is_linearizable() {
         checked(sim);
         sim.cold_start();
         sim.faults(Faults::all());
+        must_recover(sim);
         for _ in 0..3 {
             let answered = answered.clone();
             sim.workload(move |run| client(run, answered));
@@ -126,6 +128,7 @@ fn state_machine_is_linearizable_across_compactions_and_disk_replacements() {
         let answered = answered.clone();
         sim.cold_start();
         sim.faults(Faults::all());
+        must_recover(sim);
         sim.workload(move |run| client(run, answered));
         sim.workload(async move |run: Run<Store<Tally>>| {
             while !run.is_over() {

@@ -16,4 +16,4 @@ mod schedule;
 mod store;
 mod upgrades;
 
-use common::{directories, hosts, lease_work, logs, sources, stores, trail, workload};
+use common::{directories, hosts, lease_work, logs, recovery, sources, stores, trail, workload};

@@ -1,5 +1,6 @@
 //! Tests that the commands of one node are applied in the order in which their calls were first polled.
 
+use crate::recovery::must_recover;
 use crate::stores::leader;
 use crate::trail::{Trail, pipeline};
 use crate::workload::completes_within;
@@ -127,6 +128,7 @@ fn order_holds_under_random_faults() {
     seeds(5).check(|sim: &mut Sim<Store<Trail>>| {
         checked(sim, 3);
         sim.faults(Faults::all());
+        must_recover(sim);
         sim.lasting(20_000 * MILLISECOND);
         for node in 0..3 {
             let succeeded = succeeded.clone();

@@ -1,6 +1,7 @@
 //! Tests of cron schedules in virtual time, which starts on 2026-01-01 at 00:00 UTC.
 
 use crate::lease_work::on_each_start;
+use crate::recovery::must_recover;
 use crate::stores::{start, start_single_node, store_on};
 use crate::workload::completes_within;
 use devts::sim::{Fault, Faults, MachineId, Run, Shared, Sim, seeds};
@@ -189,6 +190,7 @@ fn each_due_time_runs_at_most_once_under_faults() {
         sim.joining(3, start);
         sim.cold_start();
         sim.faults(Faults::all());
+        must_recover(sim);
         let all = Shared::<BTreeMap<u64, u32>>::default();
         for at in 0..3 {
             let all = all.clone();

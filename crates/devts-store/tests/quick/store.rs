@@ -2,6 +2,7 @@
 
 use crate::lease_work::{all_compete, check_mutual_exclusion};
 use crate::logs;
+use crate::recovery::must_recover;
 use crate::stores::{leader, start, start_in, store_on};
 use crate::workload::completes_within;
 use devts::Result;
@@ -67,6 +68,7 @@ fn reads_and_writes_are_linearizable() {
         sim.joining(3, start);
         sim.cold_start();
         sim.faults(Faults::all());
+        must_recover(sim);
         for name in 1..=3 {
             let answered = answered.clone();
             sim.workload(move |run| client(run, name, answered));
@@ -82,6 +84,7 @@ fn at_most_one_node_holds_the_lease() {
         sim.joining(3, start);
         sim.cold_start();
         sim.faults(Faults::all());
+        must_recover(sim);
         let all = all_compete(sim, 3);
         check_mutual_exclusion(sim, &all);
         sim.eventually("the job runs", Duration::from_secs(60), move || all.with(|work| work.steps > 50));
@@ -206,6 +209,7 @@ fn store_stays_linearizable_while_disks_are_replaced() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         let disks = replaceable(sim);
         sim.faults(Faults::all());
+        must_recover(sim);
         sim.lasting(Duration::from_secs(150));
         for name in 1..=2 {
             let answered = answered.clone();

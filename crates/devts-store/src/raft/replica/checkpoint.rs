@@ -35,6 +35,11 @@ impl Replica {
         self.proposals.bytes()
     }
 
+    /// Returns the size of the entries that this replica has yet to apply.
+    pub(crate) fn unapplied_bytes(&self) -> usize {
+        self.proposals.lens().rev().take_while(|(index, _)| *index > self.applied).map(|(_, len)| len).sum()
+    }
+
     /// Returns whether a follower's match index is before the start of this leader's in-memory log.
     pub(crate) fn is_far_behind(&self, follower: DiskId) -> bool {
         self.matched(follower) < self.log_start()

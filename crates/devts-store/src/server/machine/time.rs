@@ -23,8 +23,9 @@ impl Server {
     /// Keeps the time running while it is ahead of the clocks.
     pub(in crate::server) fn observe_time(&mut self, cx: &Cx) {
         let Common { clocks, machine, .. } = &mut self.common;
+        let index = self.phase.replica().map_or(0, |replica| replica.map().machine.last());
         let median = clocks.median(cx.wall(), cx.now(), machine.time());
-        clocks.stall.observe(median, machine.time(), cx.now());
+        clocks.stall.observe(median, machine.time(), index, cx.now());
     }
 
     /// Returns the time by which schedules run, or `None` until this node has read a quorum of clocks.

@@ -23,6 +23,8 @@ pub(crate) struct Ledger {
     pub(crate) hook: Shared<Option<Hook>>,
     /// The tag of its records for comparisons, or `None` if it has none.
     pub(crate) tag: Option<u32>,
+    /// Whether entries from before the first command are declared as an import.
+    pub(crate) declares_imports: bool,
 }
 
 impl Ledger {
@@ -33,7 +35,7 @@ impl Ledger {
         };
         let entries = Shared::<Vec<Bytes>>::default();
         entries.with(|entries| *entries = stored);
-        Ok(Ledger { disk, position, entries, hook: Shared::default(), tag: Some(1) })
+        Ok(Ledger { disk, position, entries, hook: Shared::default(), tag: Some(1), declares_imports: false })
     }
 
     fn enter(&self, method: &str) -> Result {
@@ -106,6 +108,10 @@ impl DiskMachine for Ledger {
         let records =
             (0_u32..).zip(entries).map(|(number, entry)| Ok([&number.to_le_bytes(), &*entry].concat()));
         Ok(self.tag.map(|tag| (tag, Snapshot::new(records))))
+    }
+
+    fn is_import(&mut self) -> Result<bool> {
+        Ok(self.declares_imports && self.entries.with(|entries| !entries.is_empty()))
     }
 
     fn encode_reply(count: usize) -> Vec<u8> {

@@ -3,9 +3,11 @@
 pub(crate) mod backups;
 mod basics;
 mod catch_up;
+mod declared_imports;
 mod failed_restores;
 mod failures;
 mod files;
+mod full_volumes;
 mod imports;
 pub(crate) mod ledger;
 mod limits;
@@ -19,7 +21,7 @@ use crate::hosts::SECOND;
 use bytes::Bytes;
 use devts::rt::{Disk, Runtime};
 use devts::sim::{self, Fault, Shared, World};
-use devts::{Process, Result};
+use devts::{Builder, Process, Result};
 use devts_store::{OnDisk, Store, StoreError, StoreHandle};
 use futures_util::future::try_join_all;
 use ledger::{Hook, Ledger};
@@ -47,6 +49,15 @@ impl Instance {
     }
 
     async fn start_with(host: &sim::Machine, voters: usize, ledger: Ledger) -> Result<Instance> {
+        Instance::start_configured(host, voters, ledger, |node| node).await
+    }
+
+    async fn start_configured(
+        host: &sim::Machine,
+        voters: usize,
+        ledger: Ledger,
+        configure: impl FnOnce(Builder<Store<OnDisk<Ledger>>>) -> Builder<Store<OnDisk<Ledger>>>,
+    ) -> Result<Instance> {
         let entries = ledger.entries.clone();
         let hook = ledger.hook.clone();
         let store = Store::on(directory(host, "store")).disk_machine(ledger);
@@ -54,7 +65,7 @@ impl Instance {
             if voters == 1 { vec![] } else { vec!["n1:4000", "n2:4000", "n3:4000", "n4:4000", "n5:4000"] };
         let process = Process::new(seeds).with_runtime(host.clone());
         Ok(Instance {
-            store: process.join(store).bind(4000).expect(voters).await?.into(),
+            store: configure(process.join(store).bind(4000).expect(voters)).await?.into(),
             process,
             entries,
             hook,

@@ -1,0 +1,139 @@
+//! Which database becomes the initial state of a store, if the instances start with different files.
+
+use super::backups::backups;
+use super::ledger::{self, Ledger};
+use super::{Instance, directory, power_cycle};
+use crate::hosts::{SECOND, with_hosts};
+use crate::logs;
+use bytes::Bytes;
+use devts::Result;
+use devts::sim::Machine;
+use futures_util::future::try_join_all;
+
+const CURRENT: &[&str] = &["tea", "coffee"];
+const OUTDATED: &[&str] = &["an outdated database that is larger"];
+const NEW: &[&str] = &[];
+
+/// The files and the settings with which an instance starts.
+#[derive(Clone, Copy)]
+struct Start {
+    entries: &'static [&'static str],
+    is_declared: bool,
+    may_bootstrap: bool,
+    may_vote: bool,
+}
+
+fn declared(entries: &'static [&'static str]) -> Start {
+    Start { entries, is_declared: true, may_bootstrap: true, may_vote: true }
+}
+
+fn undeclared(entries: &'static [&'static str]) -> Start {
+    Start { is_declared: false, ..declared(entries) }
+}
+
+fn without_bootstrap(start: Start) -> Start {
+    Start { may_bootstrap: false, ..start }
+}
+
+async fn start(host: &Machine, start: Start) -> Result<Instance> {
+    let files = directory(host, "engine");
+    ledger::write(&*files, None, &Vec::from_iter(start.entries.iter().map(|entry| Bytes::from(*entry))))?;
+    let mut ledger = Ledger::open(files)?;
+    ledger.declares_imports = start.is_declared;
+    Instance::start_configured(host, 3, ledger, |node| {
+        node.bootstrap(start.may_bootstrap).vote(start.may_vote)
+    })
+    .await
+}
+
+async fn start_all(hosts: &[Machine], starts: &[Start]) -> Result<Vec<Instance>> {
+    logs::capture();
+    try_join_all(hosts.iter().zip(starts).map(|(host, settings)| start(host, *settings))).await
+}
+
+async fn assert_all_read(nodes: &[Instance], entries: &[&str]) -> Result {
+    for node in nodes {
+        assert_eq!(node.read().await?, entries);
+    }
+    Ok(())
+}
+
+#[test]
+fn imports_that_differ_stop_the_first_start_until_one_is_chosen() {
+    with_hosts(1, async |world, hosts| {
+        let starts = [declared(CURRENT), declared(CURRENT), declared(OUTDATED), declared(NEW)];
+        let mut nodes = start_all(hosts, &starts).await?;
+        world.sleep(10 * SECOND).await;
+        assert!(nodes[0].read().await.is_err());
+        nodes.iter().for_each(|node| node.assert_cannot_serve("databases to import differ"));
+        let errors = logs::lines("databases to import differ");
+        assert!(errors[0].starts_with("ERROR") && errors[0].contains("DEVTS_BOOTSTRAP=never"), "{errors:?}");
+
+        nodes[2] = start(&power_cycle(world, &hosts[2]), without_bootstrap(declared(OUTDATED))).await?;
+        assert_all_read(&nodes, CURRENT).await
+    });
+}
+
+#[test]
+fn equal_imports_start_without_a_warning() {
+    with_hosts(2, async |_, hosts| {
+        let nodes = start_all(hosts, &[declared(NEW), declared(CURRENT), declared(CURRENT)]).await?;
+        assert_all_read(&nodes, CURRENT).await?;
+        assert_eq!(logs::lines("WARN"), [""; 0]);
+        Ok(())
+    });
+}
+
+#[test]
+fn only_import_that_may_bootstrap_wins() {
+    with_hosts(3, async |_, hosts| {
+        let outdated = without_bootstrap(declared(OUTDATED));
+        assert_all_read(&start_all(hosts, &[outdated, declared(CURRENT), outdated]).await?, CURRENT).await
+    });
+}
+
+#[test]
+fn declared_import_beats_larger_files_even_if_it_may_not_bootstrap() {
+    with_hosts(4, async |_, hosts| {
+        let starts = [undeclared(OUTDATED), undeclared(OUTDATED), without_bootstrap(declared(CURRENT))];
+        assert_all_read(&start_all(hosts, &starts).await?, CURRENT).await
+    });
+}
+
+#[test]
+fn import_of_a_non_voter_is_not_passed_over() {
+    with_hosts(5, async |world, hosts| {
+        let non_voter = Start { may_vote: false, ..declared(CURRENT) };
+        let new_files = undeclared(OUTDATED);
+        let nodes = start_all(hosts, &[new_files, new_files, new_files, non_voter]).await?;
+        world.sleep(10 * SECOND).await;
+        assert!(nodes[0].read().await.is_err());
+        assert!(logs::count("it is a non-voter and cannot found the store") > 0);
+        Ok(())
+    });
+}
+
+#[test]
+fn largest_of_undeclared_databases_wins_with_a_warning() {
+    with_hosts(6, async |_, hosts| {
+        let nodes =
+            start_all(hosts, &[undeclared(CURRENT), undeclared(CURRENT), undeclared(OUTDATED)]).await?;
+        assert_all_read(&nodes, OUTDATED).await?;
+        let warnings = logs::lines("because they are the largest");
+        assert!(warnings.len() == 1 && warnings[0].starts_with("WARN"), "{warnings:?}");
+        Ok(())
+    });
+}
+
+#[test]
+fn backup_beats_imports_that_differ() {
+    with_hosts(7, async |_, hosts| {
+        let other = Instance::start_expecting(&hosts[4], 1).await?;
+        other.store.apply("restored".into()).await?;
+        let backup = backups(&other).take().await?;
+        other.store.node().stop().await?;
+        directory(&hosts[2], "store").open("backup")?.write_at(0, &backup.into_bytes())?;
+        let nodes = start_all(hosts, &[declared(CURRENT), declared(OUTDATED), declared(NEW)]).await?;
+        assert_all_read(&nodes, &["restored"]).await
+    });
+}

@@ -1,0 +1,130 @@
+//! Elections that must succeed, and elections that must not start.
+
+use crate::hosts::{SECOND, start_all, with_hosts};
+use crate::leader_changes::leader;
+use crate::mixed_versions::{Order, Stock};
+use crate::placement::{own_status, start_with};
+use devts::Result;
+use devts::sim::{self, Fault, World};
+use devts_store::StoreHandle;
+use futures_util::future::{join, try_join};
+use std::time::Duration;
+
+const MILLISECOND: Duration = Duration::from_millis(1);
+
+/// Starts a store with one voter and a spare, whose link is slow enough to interrupt any step of a handover.
+async fn start_pair(world: &World, hosts: &[sim::Machine]) -> Result<[StoreHandle<Stock>; 2]> {
+    let old = start_with::<Stock>(&hosts[0], "", 1, "store").await?;
+    old.apply(Order::Tea(1)).await?;
+    let new = start_with(&hosts[1], "", 1, "store").await?;
+    world.sleep(2 * SECOND).await;
+    world.apply(&Fault::slow(hosts[0].id(), hosts[1].id(), 20 * MILLISECOND))?;
+    Ok([old, new])
+}
+
+/// Waits until the old leader has written the joint configuration and then the final one, which is still on
+/// its way to the successor.
+async fn wait_for_final_configuration(world: &World, old: &sim::Machine) {
+    let log = || {
+        let name = old.disk().list().into_iter().rfind(|name| name.contains("log-")).unwrap();
+        devts::rt::File::read(&old.disk().open(&name).unwrap()).unwrap()
+    };
+    for _ in 0..2 {
+        let before = log();
+        while log() == before {
+            world.sleep(MILLISECOND).await;
+        }
+    }
+}
+
+#[test]
+fn successor_that_crashes_before_the_end_of_a_handover_is_elected_after_a_restart() {
+    with_hosts(1, async |world, hosts| {
+        let [old, _new] = start_pair(world, hosts).await?;
+        let crash = async {
+            wait_for_final_configuration(world, &hosts[0]).await;
+            world.apply(&Fault::kill(hosts[1].id())).unwrap();
+        };
+        let (stopped, ()) = join(old.node().stop(), crash).await;
+
+        world.apply(&Fault::kill(hosts[0].id()))?;
+        let hosts = [hosts[0].start(), hosts[1].start()];
+        let start = |host| start_with::<Stock>(host, "", 1, "store");
+        let (old, new) = try_join(start(&hosts[0]), start(&hosts[1])).await?;
+        assert_eq!(new.apply(Order::Tea(1)).await?, 2);
+        assert_eq!(old.apply(Order::Tea(1)).await?, 3);
+        let error =
+            format!("{:?}", stopped.expect_err("the successor could not lead without the old leader"));
+        assert!(error.contains("Restart this instance with its directory"), "{error}");
+        Ok(())
+    });
+}
+
+#[test]
+fn handover_completes_after_its_link_was_reset_and_stalled() {
+    with_hosts(2, async |world, hosts| {
+        let [old, new] = start_pair(world, hosts).await?;
+        let stall = async {
+            wait_for_final_configuration(world, &hosts[0]).await;
+            world.apply(&Fault::partition(hosts[0].id(), hosts[1].id())).unwrap();
+            world.apply(&Fault::reset(hosts[0].id(), hosts[1].id())).unwrap();
+            world.sleep(3 * SECOND).await;
+            world.apply(&Fault::Heal).unwrap();
+        };
+        join(old.node().stop(), stall).await.0?;
+        assert_eq!(new.apply(Order::Tea(1)).await?, 2);
+        Ok(())
+    });
+}
+
+#[test]
+fn follower_that_was_cut_off_does_not_depose_the_leader() {
+    for seconds in [3, 20] {
+        with_hosts(3, async |world, hosts| {
+            let stores = start_all::<Stock>(&hosts[..3]).await?;
+            let first = leader(&stores).await?;
+            let term = own_status(&stores[first]).await.term;
+            for absent in [(first + 1) % 3, (first + 2) % 3, (first + 1) % 3] {
+                world.apply(&Fault::isolate(hosts[absent].id(), 5))?;
+                world.sleep(seconds * SECOND).await;
+                world.apply(&Fault::Heal)?;
+                world.sleep(40 * SECOND).await;
+                assert_eq!(own_status(&stores[absent]).await.term, term);
+            }
+            Ok(())
+        });
+    }
+}
+
+/// The responses to a pre-vote take longer than a candidate waits for a silent peer.
+#[test]
+fn voters_on_a_slow_link_elect_a_leader() {
+    with_hosts(5, async |world, hosts| {
+        let stores = start_all::<Stock>(&hosts[..3]).await?;
+        let first = leader(&stores).await?;
+        let others = [(first + 1) % 3, (first + 2) % 3];
+        world.apply(&Fault::slow(hosts[others[0]].id(), hosts[others[1]].id(), 350 * MILLISECOND))?;
+        world.sleep(SECOND).await;
+        world.apply(&Fault::kill(hosts[first].id()))?;
+        assert_eq!(stores[others[0]].within(30 * SECOND).apply(Order::Tea(1)).await?, 1);
+        Ok(())
+    });
+}
+
+/// The followers learn of the crash at different times, and must not keep each other from campaigning.
+#[test]
+fn leader_that_is_killed_is_replaced_without_an_election_timeout() {
+    for seed in 0..8 {
+        with_hosts(seed, async |world, hosts| {
+            let stores = start_all::<Stock>(&hosts[..3]).await?;
+            let first = leader(&stores).await?;
+            world.sleep(SECOND + seed as u32 * 27 * MILLISECOND).await;
+            let killed_at = world.now();
+            world.apply(&Fault::kill(hosts[first].id()))?;
+            stores[(first + 1) % 3].apply(Order::Tea(1)).await?;
+            let took = world.now() - killed_at;
+            assert!(took < 150 * MILLISECOND, "{took:?}");
+            Ok(())
+        });
+    }
+}

@@ -1,0 +1,230 @@
+//! Interrupts the operations that change a store's leader, voters or data, on each node and at each step.
+//!
+//! A run without faults lists the *steps*: the instants at which a node runs during the operation. An fsync
+//! takes a tick, so they include each write to a disk and each message. The same random seed then repeats the
+//! run up to a step, where that node is interrupted.
+//!
+//! By default the tests sample the cases. `DEVTS_SIM_RUNS` sets how many, up to all of them.
+
+use super::{Shape, supervise};
+use crate::hosts::SECOND;
+use crate::logs;
+use crate::recovery::wait_until_all_work;
+use crate::trail::Trail;
+use devts::Result;
+use devts::sim::host::{Mode, What};
+use devts::sim::{Fault, MachineId, Settings, SimCluster, World};
+use devts_nodes::backup::Backups;
+use devts_store::{Store, StoreHandle};
+use futures_util::future::join;
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+/// The number of cases that are sampled for each shape.
+const SAMPLE: usize = 12;
+/// The bytes per second at which a simulated fsync takes a millisecond.
+const DISK_SPEED: u64 = 4096 * 1000;
+/// The command that precedes the operation, and one that a restore undoes.
+const KEPT: (u64, u64) = (1, 1);
+const UNDONE: (u64, u64) = (2, 1);
+
+type Cluster = SimCluster<Store<Trail>>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Operation {
+    FirstStart,
+    /// The leader stops gracefully.
+    Handover,
+    Move,
+    Restore,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Interruption {
+    Kill,
+    PowerLoss,
+    /// The links stall, and resume before the node is removed from the view.
+    Stall,
+    Partition,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Case {
+    at: Duration,
+    node: usize,
+    interruption: Interruption,
+}
+
+impl Case {
+    async fn inject(self, cluster: &Cluster) -> Result {
+        let world = cluster.world();
+        world.sleep(self.at - world.now()).await;
+        let node = MachineId(self.node);
+        let (fault, seconds) = match self.interruption {
+            Interruption::Kill => (Fault::kill(node), 1),
+            Interruption::PowerLoss => (Fault::power_off(node), 4),
+            Interruption::Stall if cluster.len() > 1 => (Fault::isolate(node, cluster.len()), 3),
+            Interruption::Partition if cluster.len() > 1 => (Fault::isolate(node, cluster.len()), 30),
+            Interruption::Stall | Interruption::Partition => return Ok(()),
+        };
+        cluster.apply(&fault)?;
+        world.sleep(seconds * SECOND).await;
+        cluster.heal();
+        Ok(())
+    }
+}
+
+fn store(cluster: &Cluster, index: usize) -> StoreHandle<Trail> {
+    cluster.node(index).expect("the node is running").into()
+}
+
+/// Starts the voters, with the first as their leader, and then the other nodes.
+async fn prepare(cluster: &Cluster, shape: Shape) -> Result {
+    let world = cluster.world();
+    (0..shape.voters).try_for_each(|index| cluster.start(index))?;
+    world.sleep(4 * SECOND).await;
+    store(cluster, 0).apply(KEPT).await?;
+    store(cluster, 0).take_leadership().await?;
+    (shape.voters..shape.nodes()).try_for_each(|index| cluster.start(index))?;
+    world.sleep(2 * SECOND).await;
+    Ok(())
+}
+
+/// Runs the operation beside `fault`, and returns when it started and ended.
+async fn interrupt<T>(
+    world: &World,
+    operation: impl Future<Output = T>,
+    fault: impl Future<Output = Result>,
+) -> Result<(T, RangeInclusive<Duration>)> {
+    let started = world.now();
+    let (outcome, injected) = join(async { (operation.await, started..=world.now()) }, fault).await;
+    injected.map(|()| outcome)
+}
+
+/// Performs the operation, as an operator would who repeats it only if it has failed.
+async fn perform(
+    operation: Operation,
+    cluster: &Cluster,
+    fault: impl Future<Output = Result>,
+) -> Result<RangeInclusive<Duration>> {
+    let world = cluster.world();
+    let period = match operation {
+        Operation::FirstStart => {
+            (0..cluster.len()).try_for_each(|index| cluster.start(index))?;
+            interrupt(world, wait_until_all_work(cluster), fault).await?.1
+        }
+        Operation::Handover => {
+            let (_, period) = interrupt(world, store(cluster, 0).node().stop(), fault).await?;
+            cluster.apply(&Fault::kill(MachineId(0)))?;
+            cluster.start(0)?;
+            period
+        }
+        Operation::Move => interrupt(world, store(cluster, 1).take_leadership(), fault).await?.1,
+        Operation::Restore => {
+            let backups = || Backups::new(store(cluster, 0).node());
+            let backup = backups().take().await?;
+            store(cluster, 0).apply(UNDONE).await?;
+            let (restored, period) = interrupt(world, backups().replace(&backup), fault).await?;
+            if restored.is_err() {
+                cluster.settled(90 * SECOND).await.expect("the nodes find each other again");
+                backups().replace(&backup).await?;
+            }
+            period
+        }
+    };
+    Ok(period)
+}
+
+/// Runs the operation and checks that the store recovers. Without a case, returns the steps.
+fn run(operation: Operation, shape: Shape, case: Option<Case>) -> BTreeSet<(Duration, usize)> {
+    logs::capture();
+    let world = World::with(1, Settings::default(), if case.is_none() { Mode::keep() } else { Mode::Hash });
+    let cluster = SimCluster::new(&world, shape.nodes(), move |place| {
+        place.disk().set_speed(Some(DISK_SPEED));
+        shape.join(place, |store| store)
+    });
+    supervise(&cluster);
+    let scenario = async {
+        if operation != Operation::FirstStart {
+            prepare(&cluster, shape).await?;
+        }
+        let fault = async {
+            let Some(case) = case else { return Ok(()) };
+            case.inject(&cluster).await
+        };
+        let period = perform(operation, &cluster, fault).await?;
+        wait_until_all_work(&cluster).await?;
+        for index in 0..cluster.len() {
+            let trail = store(&cluster, index).read(|trail| Vec::from_iter(trail.0.clone())).await?;
+            assert_eq!(trail, Vec::from_iter((operation != Operation::FirstStart).then_some(KEPT)));
+        }
+        Result::Ok(period)
+    };
+    let outcome = world.block_on(scenario).unwrap();
+    let period = outcome.unwrap_or_else(|error| {
+        panic!("{case:?}: {error}\n{}", logs::lines("")[..logs::count("").min(30)].join("\n"))
+    });
+    assert!(cluster.broken().is_none(), "{:?}", cluster.broken());
+    assert_eq!(world.take_panics(), []);
+    (0..cluster.len()).for_each(|index| cluster.apply(&Fault::kill(MachineId(index))).unwrap());
+    world.trace(|trace| {
+        let steps = trace.lines().filter_map(|line| match line.what {
+            What::Poll { machine, .. } => Some((Duration::from_nanos(line.at), usize::from(machine))),
+            _ => None,
+        });
+        steps.filter(|(at, node)| period.contains(at) && *node < shape.nodes()).collect()
+    })
+}
+
+#[expect(clippy::disallowed_methods, reason = "the variable configures a test, not a node")]
+fn check(operation: Operation, shapes: &[Shape]) {
+    use Interruption::{Kill, Partition, PowerLoss, Stall};
+    let sample = std::env::var("DEVTS_SIM_RUNS").map_or(SAMPLE, |runs| runs.parse().unwrap());
+    let mut failed = Vec::new();
+    for shape in shapes {
+        let cases = run(operation, *shape, None).into_iter().flat_map(|(at, node)| {
+            [Kill, PowerLoss, Stall, Partition].map(|interruption| Case { at, node, interruption })
+        });
+        let cases = Vec::from_iter(cases);
+        assert!(cases.len() > SAMPLE, "too little coverage: {shape:?} has only {} cases", cases.len());
+        // An odd stride alternates between the interruptions.
+        let stride = (cases.len() / sample) | 1;
+        eprintln!("{operation:?} of {shape:?}: {} of {} cases", cases.len().div_ceil(stride), cases.len());
+        let fails =
+            |case: &Case| catch_unwind(AssertUnwindSafe(|| run(operation, *shape, Some(*case)))).is_err();
+        let failures = cases.into_iter().step_by(stride).filter(fails);
+        failed.extend(failures.map(|case| format!("{shape:?} {case:?}")));
+    }
+    assert!(failed.is_empty(), "{} cases have failed:\n{}", failed.len(), failed.join("\n"));
+}
+
+const fn with_spare(voters: usize) -> Shape {
+    Shape { spares: 1, ..Shape::voters(voters) }
+}
+
+#[test]
+#[ignore = "slow"]
+fn first_start_survives_an_interruption_at_any_step() {
+    let guarded = |node| Shape { non_voters: 1, bootstrapper: Some(node), ..Shape::voters(2) };
+    check(Operation::FirstStart, &[Shape::voters(1), guarded(0), guarded(1), Shape::voters(3)]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn handover_survives_an_interruption_at_any_step() {
+    check(Operation::Handover, &[with_spare(1), with_spare(2), with_spare(3)]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn move_of_the_leadership_survives_an_interruption_at_any_step() {
+    check(Operation::Move, &[Shape::voters(2), with_spare(3), Shape::voters(5)]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn restore_survives_an_interruption_at_any_step() {
+    check(Operation::Restore, &[Shape::voters(1), Shape::voters(2), with_spare(3)]);
+}

@@ -1,0 +1,53 @@
+//! A store of any shape works again once its faults have ended.
+
+mod every_step;
+mod random;
+
+use crate::trail::Trail;
+use devts::Builder;
+use devts::errors::JoinError;
+use devts::sim::{Place, SimCluster};
+use devts_store::Store;
+
+/// The nodes of a store. The voters come first, then the spares, and then the non-voters.
+#[derive(Clone, Copy, Debug)]
+struct Shape {
+    voters: usize,
+    spares: usize,
+    non_voters: usize,
+    /// The only node that may bootstrap, if the others may not.
+    bootstrapper: Option<usize>,
+}
+
+impl Shape {
+    const fn voters(voters: usize) -> Shape {
+        Shape { voters, spares: 0, non_voters: 0, bootstrapper: None }
+    }
+
+    fn nodes(self) -> usize {
+        self.voters + self.spares + self.non_voters
+    }
+
+    fn join(
+        self,
+        place: &Place,
+        configure: impl FnOnce(Store<Trail>) -> Store<Trail>,
+    ) -> Builder<Store<Trail>> {
+        let store = Store::on(place.runtime().disk("store".as_ref()).unwrap()).machine::<Trail>();
+        devts::join(place.seeds(), configure(store))
+            .expect(self.voters)
+            .vote(place.node() < self.voters + self.spares)
+            .bootstrap(self.bootstrapper.is_none_or(|node| node == place.node()))
+    }
+}
+
+/// Restarts a node whose stop has failed because of a fault, or that could not reach its cluster. Any other
+/// error fails the test.
+fn supervise(cluster: &SimCluster<Store<Trail>>) {
+    cluster.restart_if(|_, error| {
+        let is_expected = error.downcast_ref().is_some_and(JoinError::is_retryable)
+            || format!("{error:?}").contains("Restart this instance with its directory");
+        assert!(is_expected, "{error:?}");
+        true
+    });
+}
