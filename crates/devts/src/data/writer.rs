@@ -86,7 +86,9 @@ pub(crate) async fn run(host: Arc<impl WriterHost>, log: Arc<Log>, mut journal: 
                 host.write_failed(&error);
                 log.close();
                 host.log_changed();
-                return;
+                // The journal keeps its lock until the node has left and aborts this task. A successor that
+                // got the lock earlier would find its id in use, and mark this directory as a copy.
+                return std::future::pending().await;
             }
         };
         match written.progress {

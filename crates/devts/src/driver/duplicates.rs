@@ -11,6 +11,7 @@ use devts_proto::Life;
 use devts_proto::engine::Refusal;
 use log::Level;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 const TARGET: &str = "devts::membership";
 
@@ -28,8 +29,15 @@ impl Driver {
         self.core.stop(Cause::DuplicateId(address));
     }
 
-    /// Logs that the join is waiting for another process with the same node id to stop.
+    /// Logs that the join is waiting for another process with the same node id to stop, or fails the join if
+    /// the id is from the data directory.
     pub(super) fn id_in_use(&self, address: SocketAddr) {
+        if self.core.joining.is_id_stored {
+            // A node holds the lock of its directory until it has left, so the other process has another copy
+            // of the directory. If this node waited, it would replace that process with outdated data.
+            self.core.joined(Err(JoinError::IdInUse { id: self.core.node, address, after: Duration::ZERO }));
+            return self.core.stop(Cause::Requested);
+        }
         if lock(&self.core.joining.duplicate).replace(address) != Some(address) {
             let hint = self.copy_hint();
             let text =
@@ -44,7 +52,7 @@ impl Driver {
         let hint = self.copy_hint();
         if older.boot == 0 {
             let text = format!(
-                "a new process has the same node id, at {address}: it waits until this one has stopped{hint}"
+                "a new process has the same node id, at {address}: it cannot join while this one runs{hint}"
             );
             return self.core.log_problem(Level::Warn, TARGET, &text, &text);
         }

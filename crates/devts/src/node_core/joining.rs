@@ -29,6 +29,8 @@ pub(crate) struct StoreSettings {
 pub(crate) struct JoinState {
     pub(crate) stores: StoreSettings,
     pub(crate) may_start_alone: bool,
+    /// Whether the node id comes from the data directory, rather than from the settings or at random.
+    pub(crate) is_id_stored: bool,
     /// For each seed address, why its last dial failed.
     pub(crate) seed_faults: Mutex<SortedMap<String, SeedFault>>,
     /// The other nodes that are waiting to found a cluster with this node.
@@ -49,12 +51,14 @@ impl JoinState {
     pub(crate) fn new(
         stores: StoreSettings,
         may_start_alone: bool,
+        is_id_stored: bool,
         result: Caller,
         dialled_back: Caller,
     ) -> JoinState {
         JoinState {
             stores,
             may_start_alone,
+            is_id_stored,
             seed_faults: Mutex::default(),
             joiners: Mutex::default(),
             duplicate: Mutex::new(None),

@@ -52,7 +52,8 @@ pub(super) fn launch(
     let life = new_life(&*runtime, options.id, data.as_ref())?;
     let origins = options.origins();
     let may_start_alone = options.may_start_alone();
-    let joining = JoinState::new(options.store_settings(), may_start_alone, join, dialled_back);
+    let is_id_stored = data.is_some() && options.id.is_none();
+    let joining = JoinState::new(options.store_settings(), may_start_alone, is_id_stored, join, dialled_back);
     let Published { info, schema } = options.info.map_err(JoinError::Info)?;
     let me = Me { life, address, kind: options.kind.clone(), info };
     let config = complete_config(options.config, options.security.as_ref());

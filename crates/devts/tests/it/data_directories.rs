@@ -6,6 +6,7 @@ use devts::NodeId;
 use devts::data::{DataError, Identity, Journal, Owner};
 use devts::errors::JoinError;
 use devts_sim::{Rng, World};
+use futures_util::future::join;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +16,8 @@ const MANIFEST: &str = "devts.manifest";
 in_virtual_time!(
     node_refuses_a_directory_that_has_lost_its_log,
     copy_of_a_running_nodes_directory_is_reported_and_not_retryable,
+    copy_does_not_replace_an_original_that_stops_during_its_join,
+    successor_in_the_same_directory_is_no_copy,
     second_kind_of_node_in_one_directory_fails_without_waiting,
 );
 
@@ -175,6 +178,42 @@ async fn copy_of_a_running_nodes_directory_is_reported_and_not_retryable(runtime
     runtime.disk(&copy).unwrap().remove("copy-of-another-node").unwrap();
     ledger(&runtime, &seeds, &copy).await.unwrap().stop().await.unwrap();
     other.stop().await.unwrap();
+}
+
+async fn copy_does_not_replace_an_original_that_stops_during_its_join(runtime: ArcRuntime) {
+    let other = ledger(&runtime, &[], &path()).await.unwrap();
+    let seeds = [other.address()];
+    let original = path();
+    let node = ledger(&runtime, &seeds, &original).await.unwrap();
+    let copy = directory(&runtime, &files(&runtime, &original));
+    book(&node, 0..5).await;
+
+    let stop = async {
+        runtime.sleep(Duration::from_millis(500)).await;
+        node.stop().await.unwrap();
+    };
+    let (joined, ()) = join(ledger(&runtime, &seeds, &copy).into_future(), stop).await;
+    for joined in [joined, ledger(&runtime, &seeds, &copy).await] {
+        let error = joined.map(drop).expect_err("the copy has joined");
+        assert!(matches!(error, JoinError::Data { source: DataError::Copied { .. }, .. }), "{error}");
+    }
+    let node = ledger(&runtime, &seeds, &original).await.unwrap();
+    assert_eq!(lines(&node).await, (0..5).collect());
+}
+
+async fn successor_in_the_same_directory_is_no_copy(runtime: ArcRuntime) {
+    let other = ledger(&runtime, &[], &path()).await.unwrap();
+    let seeds = [other.address()];
+    let path = path();
+    let mut node = ledger(&runtime, &seeds, &path).await.unwrap();
+    // The successor polls the directory's lock, so it meets its predecessor at various steps of the stop.
+    for millis in (0..200).step_by(11) {
+        let stop = async {
+            runtime.sleep(Duration::from_millis(millis)).await;
+            node.stop().await.unwrap();
+        };
+        node = join(ledger(&runtime, &seeds, &path).into_future(), stop).await.0.unwrap();
+    }
 }
 
 async fn second_kind_of_node_in_one_directory_fails_without_waiting(runtime: ArcRuntime) {
