@@ -11,6 +11,8 @@ use std::mem::discriminant;
 
 /// The field of a struct that identifies the user.
 const ID: &str = "id";
+/// The length from which a list of numbers counts as a hash rather than a tuple.
+const MIN_HASH_LEN: usize = 16;
 const ADVICE: &str = "Pass the user's id, and the key or the JSON pointer under which the login stores that id, \
                       such as `/account/user_id`";
 
@@ -54,7 +56,9 @@ struct Seen {
     /// A struct that has the id of the caller's struct, but differs from it.
     other_version: bool,
     /// The user's id, but not the field.
-    id_elsewhere: bool,
+    id_without_field: bool,
+    /// The field with another value, and the user's id outside of it.
+    id_beside_field: bool,
     /// The user.
     matched: bool,
     /// A struct that has the given text in another field than its id. Equal numbers are often a coincidence.
@@ -73,8 +77,9 @@ impl<'a> Search<'a> {
     /// Returns whether a session belongs to the user, and records what it shows about the field.
     pub(super) fn visit(&mut self, data: &Data) -> bool {
         let Some(stored) = field_value(data, self.field) else {
-            if !self.seen.comparable && !self.seen.id_elsewhere {
-                self.seen.id_elsewhere = data.values().any(|value| contains(value, &self.id));
+            if !self.seen.id_without_field {
+                self.seen.id_without_field =
+                    data.values().any(|value| contains_beside(value, &self.id, None));
             }
             return false;
         };
@@ -94,6 +99,10 @@ impl<'a> Search<'a> {
         }
         self.seen.other_version |= !is_match && stored_id.is_some() && stored_id == self.user.get(ID);
         self.seen.matched |= is_match;
+        if !self.seen.matched && !self.seen.id_beside_field {
+            self.seen.id_beside_field =
+                data.values().any(|value| contains_beside(value, &self.id, Some(stored)));
+        }
         is_match
     }
 
@@ -121,8 +130,11 @@ impl<'a> Search<'a> {
             )
         } else if seen.text_beside_id && !seen.matched {
             format!("a struct in {field:?} has the given id in another field than `id`")
-        } else if seen.id_elsewhere && !seen.comparable {
-            format!("no session has a user in {field:?}, but a session has the given id in another field")
+        } else if seen.id_without_field && (!seen.matched || self.user.is_string()) {
+            // A match confirms the field, and an equal number elsewhere is then most likely a coincidence.
+            format!("a session has no user in {field:?}, but has the given id in another field")
+        } else if seen.id_beside_field && !seen.matched {
+            format!("no session has the given id in {field:?}, but a session has it in another field")
         } else {
             return Ok(());
         };
@@ -145,10 +157,31 @@ fn have_same_form(left: &Value, right: &Value) -> bool {
 /// Returns whether a value is this id, or contains it at any depth.
 fn contains(value: &Value, id: &str) -> bool {
     match value {
-        // Encoding every level of every session would be slow, and only a composite id can equal one.
-        _ if id.starts_with(['[', '{']) && id_text(value) == id => true,
+        _ if is_id(value, id) => true,
         Value::Array(items) => items.iter().any(|item| contains(item, id)),
         Value::Object(fields) => fields.values().any(|field| contains(field, id)),
+        _ => false,
+    }
+}
+
+/// Like [`contains`], but looks neither into the part `skipped` of the value, nor into a hash, such as that
+/// of `axum-login`, whose bytes would equal most small ids.
+fn contains_beside(value: &Value, id: &str, skipped: Option<&Value>) -> bool {
+    match value {
+        _ if skipped.is_some_and(|skipped| std::ptr::eq(skipped, value)) => false,
+        _ if is_id(value, id) => true,
+        Value::Array(items) if items.len() >= MIN_HASH_LEN && items.iter().all(Value::is_number) => false,
+        Value::Array(items) => items.iter().any(|item| contains_beside(item, id, skipped)),
+        Value::Object(fields) => fields.values().any(|field| contains_beside(field, id, skipped)),
+        _ => false,
+    }
+}
+
+fn is_id(value: &Value, id: &str) -> bool {
+    match value {
+        Value::String(text) => text == id,
+        // Encoding every level of every session would be slow, and only a composite id can equal one.
+        Value::Array(_) | Value::Object(_) => id.starts_with(['[', '{']) && id_text(value) == id,
         _ => id_text(value) == id,
     }
 }

@@ -232,6 +232,33 @@ fn ending_warns_only_if_it_may_have_missed_the_user() {
     });
 }
 
+#[test]
+fn ending_warns_of_a_wrong_field_that_sessions_do_have() {
+    logs::capture();
+    Three::run(async |three| {
+        let store = three.store(EXACT);
+        let end = async |field, user: Value| {
+            let count = store.end_all(field, user).await.unwrap();
+            three.world.sleep(SECOND).await;
+            (count, logs::count("may still be logged in"))
+        };
+        let login = json!({ "user_id": 7, "team": 3, "auth_hash": vec![9; 32] });
+        three.start_session(EXACT, "login", login).await?;
+        three.start_session(EXACT, "name", "grace".into()).await?;
+        three.start_session(EXACT, "user", "ada".into()).await?;
+        assert_eq!(end("user", json!("bob")).await, (0, 0), "no session mentions this user");
+        assert_eq!(end("/login/user_id", json!(9)).await, (0, 0), "a byte of a hash is no id");
+        assert_eq!(end("name", json!("ada")).await, (0, 1));
+        assert_eq!(end("/login/team", json!(7)).await, (0, 2));
+
+        // After a login handler has changed its key, a user has sessions with both.
+        three.start_session(EXACT, "account", "ada".into()).await?;
+        assert_eq!(end("account", json!("ada")).await, (1, 3));
+        assert_eq!(end("/login/team", json!(3)).await, (1, 3));
+        Ok(())
+    });
+}
+
 /// `axum-login` stores a hash of the password at the login, and flushes a session whose hash is outdated.
 #[test]
 fn password_change_with_axum_login_keeps_the_current_session() {
