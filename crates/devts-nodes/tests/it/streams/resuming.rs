@@ -1,6 +1,8 @@
 //! Tests which cursors stay valid through deployments, restores and lost disks, and which must not.
 
 use super::instances::{Instances, SECOND, next_entry, take};
+use crate::logs;
+use devts::rt::File;
 use devts::sim::{Fault, MachineId, Shared};
 use devts_nodes::store::status;
 use devts_nodes::streams::{Cursor, Retention, StreamItem, Streams};
@@ -212,6 +214,38 @@ fn after_the_loss_of_all_disks_cursors_lag_and_new_messages_do_not_block_the_res
         assert_eq!(take(&mut web.streams.subscribe("room", cursor)).await, [None]);
         web.services.backups().restore(&backup).await?;
         assert_eq!(web.services.queue::<u64>("mail").stats().await?.ready, 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn cursor_that_a_restore_of_all_volumes_has_undone_lags_and_is_logged() {
+    Instances::run(3, Retention::default(), async |instances| {
+        instances.streams(0).await.append("room", 1_u64).await?;
+        let disk = |instance| instances.0.machine(instance).unwrap().disk();
+        let mut snapshots = Vec::new();
+        for instance in 0..3 {
+            for name in disk(instance).list() {
+                snapshots.push((instance, disk(instance).open(&name)?.read()?, name));
+            }
+        }
+        let streams = instances.streams(0).await;
+        append_many(&streams).await?;
+        let cursor = streams.cursor().await?;
+        for instance in 0..3 {
+            instances.kill(instance)?;
+            instances.erase_disk(instance)?;
+        }
+        for (instance, content, name) in snapshots {
+            disk(instance).open(&name)?.write_at(0, &content)?;
+        }
+        instances.start(0..3).await?;
+
+        let streams = instances.streams(0).await;
+        streams.append("room", 2_u64).await?;
+        assert_eq!(take(&mut streams.subscribe("room", cursor)).await, [None]);
+        instances.sleep(SECOND).await;
+        assert_eq!(logs::count("restored from volume snapshots"), 1);
         Ok(())
     });
 }
