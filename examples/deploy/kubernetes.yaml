@@ -55,19 +55,22 @@ spec:
         runAsNonRoot: true # with the other `securityContext` settings, meets the `restricted` Pod Security Standard
         seccompProfile:
           type: RuntimeDefault
-      topologySpreadConstraints: # spread the replicas across zones and hosts
+      topologySpreadConstraints: # spread the replicas across zones
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels:
               app: store
-        - maxSkew: 1
-          topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels:
-              app: store
+      affinity: # spread them across hosts. A second constraint above would ignore the hosts that have no zone
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    app: store
       containers:
         - name: store
           image: store:1

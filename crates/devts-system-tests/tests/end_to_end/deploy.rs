@@ -54,3 +54,25 @@ fn the_service_reads_every_setting() {
         }
     }
 }
+
+/// The scheduler evaluates the constraints with the same `whenUnsatisfiable` together, and leaves out each
+/// host that is missing the label of any of them.
+#[test]
+fn pods_are_spread_over_hosts_that_have_no_zone() {
+    for (file, kind) in [(KUBERNETES, "StatefulSet"), (EPHEMERAL, "Deployment")] {
+        let workload = &of_kind_in(file, kind)[0];
+        let pod = &workload["spec"]["template"]["spec"];
+        let is_by_host = |rule: &Yaml| text(&rule["topologyKey"]) == "kubernetes.io/hostname";
+        let constraints = pod["topologySpreadConstraints"].as_vec().unwrap();
+        let has_constraint = ["ScheduleAnyway", "DoNotSchedule"].iter().any(|mode| {
+            let group = || constraints.iter().filter(|rule| text(&rule["whenUnsatisfiable"]) == *mode);
+            group().count() > 0 && group().all(is_by_host)
+        });
+        let preferred =
+            &pod["affinity"]["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"];
+        let mut terms = preferred.as_vec().into_iter().flatten().map(|rule| &rule["podAffinityTerm"]);
+        let has_anti_affinity =
+            terms.any(|term| is_by_host(term) && term["labelSelector"] == workload["spec"]["selector"]);
+        assert!(has_constraint || has_anti_affinity, "{kind}");
+    }
+}
