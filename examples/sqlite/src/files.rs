@@ -32,6 +32,12 @@ pub(crate) struct Files {
     _lock: Lock,
 }
 
+/// Makes SQLite flush the cache of the drive, which a plain fsync does not do on macOS. A checkpoint lets
+/// the write-ahead log be overwritten, so a power loss could otherwise lose pages that `sync` has persisted.
+pub(crate) fn use_full_fsync(connection: &Connection) -> Result {
+    Ok(connection.execute_batch("PRAGMA fullfsync = ON; PRAGMA checkpoint_fullfsync = ON")?)
+}
+
 impl Files {
     pub(crate) fn open(directory: PathBuf) -> Result<Files> {
         let lock = devts::rt::directory(&directory)?.lock("lock").map_err(|error| {
@@ -74,6 +80,7 @@ impl Files {
             self.pin_with(OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX)?;
         // After an install, closing it would delete the write-ahead log, and so race with `remove_unused`.
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
+        use_full_fsync(&connection)?;
         Ok(connection)
     }
 

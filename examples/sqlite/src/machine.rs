@@ -191,6 +191,7 @@ fn limit_growth(connection: &Connection) -> Result {
 fn open_writer(files: &Files) -> Result<Session> {
     let path = files.current();
     let connection = Connection::open(&path)?;
+    crate::files::use_full_fsync(&connection)?;
     if !has_position_table(&connection)? || position(&connection)?.is_none() {
         on_large_stack(|| import::check(&connection))
             .map_err(|error| Error::msg(format!("cannot import {}: {error}", path.display())))?;

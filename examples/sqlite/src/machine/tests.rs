@@ -96,6 +96,21 @@ fn command(index: u64, statements: &Value) -> (Request, At) {
     (request, At::new(index, Duration::from_millis(86_400_250)))
 }
 
+/// Only macOS acts on this setting, but SQLite reports it everywhere.
+#[test]
+fn connections_that_run_checkpoints_flush_the_cache_of_the_drive() {
+    let mut replica = Replica::new();
+    let mut scan = replica.machine.files.pin_for_checkpoint().unwrap();
+    let flushes = |connection: &mut Connection, pragma| {
+        connection.authorizer(None::<fn(rusqlite::hooks::AuthContext<'_>) -> _>).unwrap();
+        connection.pragma_query_value(None, pragma, |row| row.get::<_, bool>(0)).unwrap()
+    };
+    for pragma in ["checkpoint_fullfsync", "fullfsync"] {
+        assert!(flushes(&mut replica.machine.writer.connection, pragma), "{pragma} of the writer");
+        assert!(flushes(&mut scan, pragma), "{pragma} of a scan");
+    }
+}
+
 #[test]
 fn results_do_not_depend_on_batches_or_restarts() {
     let requests = [
