@@ -339,6 +339,7 @@ pub use compat::*;
 pub mod __private {
     pub use crate::api::precompiled::{AnyContext, Precompiled, UntypedContext};
     pub use crate::api::returned::{Fallible, Other, Returned};
+    pub use crate::diagnostics::stats::histogram::Histogram;
     pub use crate::sync::erased::ErasedFuture;
     pub use serde::{Serialize, de::DeserializeOwned};
 

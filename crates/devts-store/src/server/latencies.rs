@@ -2,7 +2,7 @@
 
 use super::context::Cx;
 use crate::raft::replica::Replica;
-use crate::support::histogram::Histogram;
+use devts::__private::Histogram;
 use std::time::Duration;
 
 #[derive(Debug, Default)]

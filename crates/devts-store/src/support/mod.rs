@@ -6,7 +6,6 @@ pub mod attempt;
 pub(crate) mod busy;
 pub mod feed;
 pub mod hash;
-pub(crate) mod histogram;
 pub mod limits;
 pub(crate) mod logging;
 pub mod network;

@@ -9,7 +9,6 @@ const LAYERS: &[&str] = &[
     "support::busy",
     "support::stall",
     "support::hash",
-    "support::histogram",
     "support::resume",
     "support::logging",
     "support::panic",

@@ -11,7 +11,7 @@ const PAGES: [&str; 2] =
 
 /// Extracts the alert expressions from the pages. As they instruct, a bare counter name is expanded to
 /// the expression for its increase.
-fn alerts() -> Vec<String> {
+pub(crate) fn alerts() -> Vec<String> {
     let page = PAGES.map(|page| page.split_once("\n## Alerts\n").unwrap().1).concat();
     let (_, rest) = page.split_once("```promql\n").unwrap();
     let increase = rest.split("\n```").next().unwrap();

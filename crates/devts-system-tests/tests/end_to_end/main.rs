@@ -12,6 +12,8 @@ mod chaos;
 mod chat;
 #[cfg(target_os = "linux")]
 mod deploy;
+#[cfg(target_os = "linux")]
+mod exposition;
 mod failover;
 mod flood;
 mod hostile;

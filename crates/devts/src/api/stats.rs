@@ -1,12 +1,22 @@
 //! The methods of [`Cluster`] that report on this node: `why`, `stats`, counters and gauges.
 
 use crate::api::cluster::Cluster;
+use crate::diagnostics::stats::histogram::Histogram;
 use crate::diagnostics::stats::{CustomCounter, Gauge, LabeledGauge, NodeCounters, Stats, StatsError};
 use crate::diagnostics::why::{Why, WhyError};
 use crate::queues::command::Command;
 use crate::sync::lock;
 use crate::sync::oneshot::oneshot;
 use devts_proto::NodeId;
+
+impl Histogram {
+    /// Publishes the buckets as the series `name`, which ends with `_bucket`.
+    pub fn publish(&self, name: &'static str, text: &'static str, node: &Cluster) {
+        // The histogram comes first, or the driver could export the gauge in its place.
+        lock(&node.core.metrics.histograms).insert(name, self.clone());
+        node.set_labeled_gauge(name, text, "le", self.series());
+    }
+}
 
 impl Cluster {
     /// Explains why `node` is, or is not, in this node's view.

@@ -6,6 +6,9 @@ pub use crate::diagnostics::awaited::Arriving;
 #[doc(hidden)]
 pub use NodeCounters as Counted;
 pub use devts_proto::engine::{Counters, Feed, Lag, PeerStats, Queue, Tree, Unit, Way};
+#[cfg(feature = "metrics")]
+#[cfg_attr(docsrs, doc(cfg(feature = "metrics")))]
+pub use histogram::enable_histograms;
 pub use labeled::LabeledGauge;
 
 use crate::diagnostics::names::Names;
@@ -236,6 +239,7 @@ impl TurnCounter {
 }
 
 mod display;
+pub(crate) mod histogram;
 mod labeled;
 pub(crate) use display::bytes;
 

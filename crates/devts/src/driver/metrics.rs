@@ -4,11 +4,13 @@
 //! The metrics reference in the manual lists the same metrics, and must be kept in sync.
 
 use super::Driver;
+use crate::diagnostics::stats::histogram::Histogram;
 use crate::diagnostics::stats::{
     CustomCounter, Gauge, LabeledGauge, NodeCounters, PeerStats, Queue, Stats, Unit, Way,
 };
 use crate::members::views::View;
 use crate::node_core::Core;
+use crate::sync::lock;
 use devts_proto::Instant;
 use devts_proto::claim::GUEST;
 use devts_proto::sorted::{SortedMap, SortedSet};
@@ -153,6 +155,7 @@ pub(super) struct Metrics {
     /// The last published values. Only increments are published, so that the counters stay monotonic when a
     /// node restarts within the same process.
     counters: SortedMap<Series, u64>,
+    histograms: SortedMap<&'static str, Histogram>,
     gauges: SortedSet<Series>,
 }
 
@@ -200,6 +203,11 @@ impl Metrics {
             self.count((name, None), *value);
         }
         for LabeledGauge { name, text, label, series, .. } in &stats.labeled_gauges {
+            let histogram = lock(&core.metrics.histograms).get(name).cloned();
+            if let Some(histogram) = histogram.filter(|_| Histogram::is_enabled()) {
+                self.record(name, text, histogram);
+                continue;
+            }
             metrics::describe_gauge!(*name, *text);
             for (label_value, value) in series {
                 self.set((name, Some(Label::new(*label, label_value.clone()))), *value as f64);
@@ -217,6 +225,18 @@ impl Metrics {
         let counter = metrics::counter!(series.0, self.labels(&series));
         let before = self.counters.insert(series, value).unwrap_or(0);
         counter.increment(value.saturating_sub(before));
+    }
+
+    /// Records the new samples of a histogram. The exporter appends `_bucket` to the name again.
+    fn record(&mut self, name: &'static str, text: &'static str, histogram: Histogram) {
+        let family = name.trim_end_matches("_bucket");
+        metrics::describe_histogram!(family, text);
+        let exported = metrics::histogram!(family, self.node_labels.clone());
+        let published = self.histograms.entry(name).or_default();
+        for (mean, count) in histogram.samples_since(published) {
+            exported.record_many(mean, count as usize);
+        }
+        *published = histogram;
     }
 
     fn set(&mut self, series: Series, value: f64) {
