@@ -9,6 +9,7 @@ use crate::streams::History;
 use devts::__private::ErasedFuture;
 use devts::Node;
 use devts_store::Store;
+use devts_store::internal::resume::through_outage;
 use devts_store::internal::{Condition, Section};
 use std::fmt;
 use std::time::Duration;
@@ -47,6 +48,9 @@ pub struct RestoredMap {
     /// The number of keys whose TTL has expired since the backup.
     pub expired_keys: u64,
     /// The number of keys that were not written, because the map had a value or a tombstone for them.
+    ///
+    /// If a link was cut, this can include keys that the restore had written just before, in a batch that it
+    /// then repeated.
     pub kept_keys: u64,
 }
 
@@ -198,7 +202,8 @@ impl Backups {
         let mut entries = entries.map_err(|_| BackupError::Damaged)?.into_iter();
         let timeout = self.timeout.saturating_add(CONFIRMATION_TIMEOUT);
         while let Some(import) = Import::next(&mut entries, overwrite) {
-            let imported = self.cluster.request(node, import).timeout(timeout).await;
+            let request = || self.cluster.request(node, import.clone()).timeout(timeout);
+            let imported = through_outage(&self.cluster, request).await;
             let imported = imported.map_err(BackupError::request(kind))?;
             total.keys += imported.written;
             total.expired_keys += imported.expired;

@@ -3,13 +3,15 @@
 use super::client::{Backups, POLL};
 use super::error::BackupError;
 use super::progress::Progress;
-use super::replicas::{STATE_TIMEOUT, node_of, unexpected};
+use super::replicas::{STATE_TIMEOUT, accepted, node_of, unexpected};
 use bytes::Bytes;
 use devts::NodeId;
 use devts::toolkit::backup::{BackupRequest, BackupResponse, Generation, Mode, Position, Report};
 use devts_store::internal::Section;
+use devts_store::internal::resume::through_outage;
 use devts_store::internal::stall::StallWatch;
 use std::cmp::Reverse;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// The restore of one kind, which all its running replicas have accepted.
 pub(super) struct StateRestore {
@@ -108,11 +110,45 @@ impl Backups {
         let mut progress = Progress::start(self, format!("uploading {kind}"));
         let mut sent = 0;
         for piece in saved.chunks((target.max_piece as usize).max(1)) {
-            self.call(kind, node, &BackupRequest::Write { transfer, piece: saved.slice_ref(piece) }).await?;
+            self.write_piece(kind, node, transfer, sent, saved.slice_ref(piece)).await?;
             sent += piece.len() as u64;
             progress.report(sent, Some(saved.len() as u64));
         }
         Ok(transfer)
+    }
+
+    /// Appends a piece to a transfer of `offset` bytes exactly once, also across an outage.
+    async fn write_piece(
+        &self,
+        kind: &str,
+        node: NodeId,
+        transfer: u64,
+        offset: u64,
+        piece: Bytes,
+    ) -> Result<(), BackupError> {
+        let end = offset + piece.len() as u64;
+        let is_first_attempt = AtomicBool::new(true);
+        let write = || async {
+            if !is_first_attempt.swap(false, Relaxed) {
+                // The piece may have arrived. An empty one only returns the length of the transfer.
+                match self.send(node, &BackupRequest::Write { transfer, piece: Bytes::new() }).await? {
+                    BackupResponse::Transfer { len, .. } if len == offset => {}
+                    BackupResponse::Transfer { len, .. } if len == end => {
+                        return Ok(Some(BackupResponse::Done));
+                    }
+                    _ => return Ok(None), // 0.1.3 does not return the length
+                }
+            }
+            self.send(node, &BackupRequest::Write { transfer, piece: piece.clone() }).await.map(Some)
+        };
+        let Some(response) = through_outage(&self.cluster, write).await.transpose() else {
+            let why = format!(
+                "the link to node {node} of the kind `{kind}` was cut, and its release cannot continue an \
+                 upload: retry"
+            );
+            return Err(BackupError::Refused { why });
+        };
+        accepted(kind, node, response).map(drop)
     }
 
     async fn await_replicas(&self, kind: &str, installed: &Report) -> Result<(), BackupError> {

@@ -13,6 +13,7 @@ use devts::membership::GUEST;
 use devts::remote::NodeState;
 use devts::rt::File;
 use devts::{Node, NodeId};
+use devts_store::internal::resume::through_outage;
 use devts_store::internal::{ArchiveWriter, Section};
 use futures_util::future::join;
 use std::collections::BTreeMap;
@@ -247,7 +248,9 @@ impl Backups {
         let mut entries: Vec<SavedEntry> = Vec::new();
         loop {
             let after = entries.last().map(|entry| entry.key.clone());
-            let page = self.cluster.request(node, Export { after }).timeout(self.timeout).await?;
+            let request =
+                || self.cluster.request(node, Export { after: after.clone() }).timeout(self.timeout);
+            let page = through_outage(&self.cluster, request).await?;
             if page.is_empty() {
                 return Ok(entries);
             }

@@ -77,7 +77,7 @@ fn take_page(mut entries: impl Iterator<Item = SavedEntry>) -> Vec<SavedEntry> {
 }
 
 /// Writes entries from a backup. The response follows once every member has them.
-#[derive(Debug, Serialize, Deserialize, Event)]
+#[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("kv.import", codec = "cbor", reply = Imported)]
 pub(crate) struct Import {
     entries: Vec<SavedEntry>,

@@ -12,6 +12,7 @@ mod from_seeds;
 mod store_hosts;
 
 mod auto_traits;
+mod backup_outages;
 mod backup_states;
 mod backups;
 mod cluster;

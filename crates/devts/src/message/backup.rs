@@ -1,6 +1,9 @@
 //! The built-in request with which `devts_nodes::backup` saves and restores the state of any node.
 //!
 //! Its types are encoded with postcard, so changing any of them requires a new version of the request.
+//!
+//! A requester repeats a request whose response it has lost. So a transfer keeps the response to the request
+//! that has ended it, and returns that response again.
 
 #![allow(missing_docs, reason = "these items are public only for `devts-nodes`")]
 
@@ -24,7 +27,7 @@ pub enum BackupRequest {
     Read { transfer: u64, offset: u64 },
     /// Starts an empty transfer.
     Create,
-    /// Appends to a transfer.
+    /// Appends to a transfer, and returns its new length in a `Transfer`. 0.1.3 returns `Done`.
     Write { transfer: u64, piece: Bytes },
     /// Ends a transfer, and fails unless the node can read the version of its [`SavedState`].
     Verify { transfer: u64 },
@@ -41,7 +44,7 @@ impl Event for BackupRequest {
     type Reply = BackupResponse;
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum BackupResponse {
     Done,
     /// The node is missing events or a restore that the request requires. The requester retries.

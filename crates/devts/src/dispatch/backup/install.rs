@@ -61,9 +61,9 @@ impl Dispatch {
             .map_or(Ok(()), |why| Err(format!("the state in the backup {why}")))
     }
 
-    /// Ends an upload, and converts its state to this binary's version.
+    /// Takes an upload, and converts its state to this binary's version.
     async fn read_backup(&mut self, transfer: u64) -> Result<(SavedState, Incoming), String> {
-        let uploaded = self.backups.transfers.finish(transfer)?;
+        let uploaded = self.backups.transfers.take(transfer)?;
         let split = on_disk(self.core.runtime.clone(), move || SavedState::split(uploaded)).await;
         let (saved, mut state) = split.ok_or("the state is damaged, or is from a later release")?;
         self.check_backup_schema(&saved.schema)?;

@@ -48,6 +48,15 @@ impl Dispatch {
     pub(super) async fn serve_backup_request(&mut self) {
         let (request, replier) = self.backups.requests.pop_front().expect("each item has a request");
         let transfers = &self.backups.transfers;
+        let ended = match request {
+            BackupRequest::Read { transfer, .. }
+            | BackupRequest::Verify { transfer }
+            | BackupRequest::Install { transfer, .. } => transfers.outcome(transfer),
+            _ => None,
+        };
+        if let Some(served) = ended {
+            return respond(replier, served);
+        }
         let served = match request {
             BackupRequest::Survey => Ok(BackupResponse::Report(self.backup_report())),
             _ if !self.hooks.snapshot || !self.hooks.restore => {
@@ -66,8 +75,14 @@ impl Dispatch {
             BackupRequest::Read { transfer, offset } => transfers.read(transfer, offset, self.max_piece()),
             BackupRequest::Create => Ok(transfers.start(&self.core, Vec::new())),
             BackupRequest::Write { transfer, piece } => transfers.append(transfer, &piece),
-            BackupRequest::Verify { transfer } => self.verify_backup(transfer).await,
-            BackupRequest::Install { transfer, mode, .. } => self.install_backup(transfer, mode).await,
+            BackupRequest::Verify { transfer } => {
+                let served = self.verify_backup(transfer).await;
+                self.backups.transfers.end(transfer, served)
+            }
+            BackupRequest::Install { transfer, mode, .. } => {
+                let served = self.install_backup(transfer, mode).await;
+                self.backups.transfers.end(transfer, served)
+            }
             BackupRequest::Follow { donor, generation } => {
                 self.learn_generation(donor.origin(), generation);
                 Ok(BackupResponse::Report(self.backup_report()))

@@ -10,7 +10,7 @@ use log::Level;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// A further transfer aborts the oldest, whose next request fails.
+/// A further transfer displaces one that has ended, or else aborts the oldest, whose next request fails.
 const MAX_TRANSFERS: usize = 4;
 /// A transfer is dropped after a whole interval without a piece.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
@@ -28,16 +28,24 @@ struct State {
 struct Transfer {
     bytes: Vec<u8>,
     is_idle: bool,
+    /// The response to the request that has ended the transfer, in case that the requester has lost it.
+    outcome: Option<Served>,
 }
 
 impl Transfers {
     pub(super) fn start(&self, core: &Arc<Core>, bytes: Vec<u8>) -> BackupResponse {
         let len = bytes.len() as u64;
         let mut state = lock(&self.0);
+        if state.open.len() >= MAX_TRANSFERS {
+            let ended = state.open.iter().find(|(_, transfer)| transfer.outcome.is_some()).map(|(id, _)| *id);
+            ended.and_then(|id| state.open.remove(&id));
+        }
         let aborted = (state.open.len() >= MAX_TRANSFERS).then(|| state.open.pop_first());
-        state.last_id += 1;
+        // A repeated request can reach this node's next process, and must not find another transfer there.
+        let wall = u64::try_from(core.runtime.wall().as_micros()).unwrap_or(0);
+        state.last_id = wall.max(state.last_id + 1);
         let id = state.last_id;
-        state.open.insert(id, Transfer { bytes, is_idle: false });
+        state.open.insert(id, Transfer { bytes, is_idle: false, outcome: None });
         drop(state);
         if aborted.is_some() {
             let text = format!("aborted a backup or restore, because {MAX_TRANSFERS} newer ones are running");
@@ -60,11 +68,10 @@ impl Transfers {
         let bytes = state.touch(id)?;
         let rest = usize::try_from(offset).ok().and_then(|offset| bytes.get(offset..));
         let rest = rest.ok_or("the offset is beyond the end of the state")?;
-        let piece = Bytes::copy_from_slice(&rest[..rest.len().min(max_len)]);
-        if rest.len() <= max_len {
-            state.open.remove(&id);
-        }
-        Ok(BackupResponse::Piece(piece))
+        let piece = Ok(BackupResponse::Piece(Bytes::copy_from_slice(&rest[..rest.len().min(max_len)])));
+        let is_last = rest.len() <= max_len;
+        drop(state);
+        if is_last { self.end(id, piece) } else { piece }
     }
 
     pub(super) fn append(&self, id: u64, piece: &[u8]) -> Served {
@@ -73,11 +80,24 @@ impl Transfers {
         u32::try_from(bytes.len() + piece.len())
             .map_err(|_| "the state exceeds the checkpoint limit of 4 GiB")?;
         bytes.extend_from_slice(piece);
-        Ok(BackupResponse::Done)
+        Ok(BackupResponse::Transfer { transfer: id, len: bytes.len() as u64 })
     }
 
-    pub(super) fn finish(&self, id: u64) -> Result<Bytes, String> {
-        Ok(lock(&self.0).open.remove(&id).ok_or(GONE)?.bytes.into())
+    /// Takes the bytes of an upload. The caller must [`end`](Transfers::end) the transfer.
+    pub(super) fn take(&self, id: u64) -> Result<Bytes, String> {
+        Ok(std::mem::take(lock(&self.0).touch(id)?).into())
+    }
+
+    /// Frees the bytes of a transfer, and keeps `outcome` until the transfer is idle. Returns `outcome`.
+    pub(super) fn end(&self, id: u64, outcome: Served) -> Served {
+        if let Some(transfer) = lock(&self.0).open.get_mut(&id) {
+            *transfer = Transfer { bytes: Vec::new(), is_idle: false, outcome: Some(outcome.clone()) };
+        }
+        outcome
+    }
+
+    pub(super) fn outcome(&self, id: u64) -> Option<Served> {
+        lock(&self.0).open.get(&id)?.outcome.clone()
     }
 }
 
