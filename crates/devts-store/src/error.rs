@@ -33,8 +33,9 @@ pub enum StoreError {
     },
     /// The lease has expired or was released, and another node may hold it.
     LeaseLost,
-    /// The volumes of most voters are nearly full, so the store takes only the writes that remove data. Or the
-    /// leader's disk is completely full, and for a read or a command, that of this node.
+    /// The volumes of most voters are nearly full, so the store takes only the writes that remove data.
+    ///
+    /// A call also fails with this error if the disk of this node or of the leader is completely full.
     StorageFull,
     /// A size limit would be exceeded: 8 MiB for the map, 7 MiB for the leases, or
     /// [`MAX_BYTES`](super::Machine::MAX_BYTES) for a state machine.

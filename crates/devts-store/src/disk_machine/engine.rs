@@ -89,13 +89,18 @@ impl Engine {
         Ok(())
     }
 
-    /// Describes files that contain no command. An import is read whole, which `activity` reports.
+    /// Describes files that contain no command. An import is read whole, which `activity` reports. That is
+    /// skipped if the files already belong to a store, of which this node `has_been_member`.
     ///
     /// A failure before the first record leaves the node running if the files [may be new](may_be_new). Any
     /// other failure stops it, because the files may have data to import.
-    pub(crate) fn measure(&mut self, activity: &Activity) -> Outcome<Result<InitialFiles, Postponed>> {
-        let is_trial = self.files.applied.founder == Some(TRIAL);
-        let is_import = !is_trial && self.machine.is_import().map_err(failed("is_import"))?;
+    pub(crate) fn measure(
+        &mut self,
+        has_been_member: bool,
+        activity: &Activity,
+    ) -> Outcome<Result<InitialFiles, Postponed>> {
+        let is_in_use = self.files.applied.founder.is_some_and(|founder| founder == TRIAL || has_been_member);
+        let is_import = !is_in_use && self.machine.is_import().map_err(failed("is_import"))?;
         let mut files = InitialFiles { is_import, ..InitialFiles::default() };
         let outcome = self.add_start_of_image(&mut files);
         self.has_records |= files.size > 0;

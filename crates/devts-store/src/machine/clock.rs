@@ -1,4 +1,5 @@
-//! The time that a node puts into its commands: the median of the wall clocks of the store's voters and spares.
+//! The time that a node puts into its commands: the median of the wall clocks of the store's voters and
+//! spares.
 //!
 //! [`At::time`](super::At::time) never goes back, so a single timestamp from the future would freeze it on
 //! all nodes. A median is not moved by one wrong clock, whether that is the caller's or the leader's.
@@ -33,8 +34,8 @@ impl Reading {
     }
 }
 
-/// The clocks of the other voters and spares. The last reading of a node that is down still counts, and breaks
-/// the tie between the two remaining nodes of a store of three.
+/// The clocks of the other voters and spares. The last reading of a node that is down still counts, and
+/// breaks the tie between the two remaining nodes of a store of three.
 #[derive(Debug, Default)]
 pub(crate) struct Clocks {
     peers: SortedMap<DiskId, Reading>,
@@ -103,8 +104,8 @@ impl Clocks {
 /// Keeps the time running while it is ahead of the clocks.
 ///
 /// That is the case after the clocks have jumped forward and were corrected. The time would stand still until
-/// they catch up, which can take years. So each node measures such a period with its monotonic clock. The time
-/// runs slightly slow, so that the clocks catch up in the end.
+/// they catch up, which can take years. So each node measures such a period with its monotonic clock. The
+/// time runs slightly slow, so that the clocks catch up in the end.
 #[derive(Debug, Default)]
 pub(crate) struct Stall {
     /// The time of the store, and our monotonic clock, when the measurement started.
@@ -127,8 +128,8 @@ impl Stall {
     /// Starts, continues or ends the measurement. The last command has the time `agreed`, and this index.
     pub(crate) fn observe(&mut self, median: Duration, agreed: Duration, index: u64, now: Duration) {
         let is_new_command = std::mem::replace(&mut self.index, index) != index;
-        // A node that has just started measures from the last command, however old that is. The others follow
-        // it, or the time would leap forward with their next command, and a TTL that it has set would end early.
+        // A restarted node measures from the last command, so its time can be far behind ours. We adopt the
+        // time of its commands. Otherwise our next command would leap forward, and expire their TTLs early.
         let agrees = |measured| measured >= agreed && !(is_new_command && measured - agreed > MAX_LEAD);
         if !self.time(now).is_some_and(|measured| measured > median && agrees(measured)) {
             self.start = (agreed.saturating_sub(median) > MAX_LEAD).then_some((agreed, now));

@@ -42,6 +42,8 @@ pub(crate) struct Compaction {
     /// The last index that the previous compaction covered, and whether that compaction failed.
     last_index: u64,
     has_failed: bool,
+    /// Whether the volume is nearly full. A deletion frees up space on it only after a compaction.
+    pub(super) is_short_of_space: bool,
     /// The end of the rest after the previous compaction.
     rests_until: Duration,
     planned: Option<Sampling>,
@@ -197,7 +199,7 @@ impl Compaction {
             return false;
         }
         let is_large = encoded.commands_len() >= self.command_limit(encoded.state_len(), is_resting);
-        is_large || self.refusal(encoded).is_some()
+        is_large || self.refusal(encoded).is_some() || (self.is_short_of_space && !is_resting)
     }
 
     /// Returns the size of the commands at which a state of `len` bytes is compacted.

@@ -163,8 +163,8 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// Returns whether a command only removes data. The default is `false`.
     ///
     /// While the state exceeds [`MAX_BYTES`](Machine::MAX_BYTES), all other commands fail with
-    /// [`StoreError::Full`](super::StoreError::Full). While the volumes of the store are nearly full, they fail
-    /// with [`StoreError::StorageFull`](super::StoreError::StorageFull).
+    /// [`StoreError::Full`](super::StoreError::Full). While the volumes of the store are nearly full, they
+    /// fail with [`StoreError::StorageFull`](super::StoreError::StorageFull).
     fn makes_room(_command: &Self::Command) -> bool {
         false
     }
@@ -274,8 +274,9 @@ impl At {
 
     /// Returns the time at which the command was issued, as a duration since the Unix epoch.
     ///
-    /// This is the median of the wall clocks of the store's voters and spares, so with three or more, one wrong
-    /// clock does not move it. It never goes back: if an earlier command had a later time, this is that time.
+    /// This is the median of the wall clocks of the store's voters and spares, so with three or more, one
+    /// wrong clock does not move it. It never goes back: if an earlier command had a later time, this is that
+    /// time.
     ///
     /// After most clocks have been set back, the time stays ahead of them. It runs 1 % slower than real time
     /// until they have caught up.

@@ -121,6 +121,10 @@ impl RunningMachine {
         &self.compaction
     }
 
+    pub(crate) fn set_short_of_space(&mut self, is_short: bool) {
+        self.compaction.is_short_of_space = is_short;
+    }
+
     pub(crate) fn is_compacting(&self) -> bool {
         self.compacting.is_set()
     }

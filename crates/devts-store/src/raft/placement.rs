@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct Placement {
     pub(crate) zone: Option<String>,
     pub(crate) never_votes: bool,
-    /// Whether the disk is blank, and its node permits a store without a backup. 0.1.3 does not report this, and
-    /// must not count as permitting one.
+    /// Whether the disk is blank, and its node permits a store without a backup. 0.1.3 does not report this,
+    /// and must not count as permitting one.
     pub(crate) may_bootstrap: bool,
     /// The [`InitialFiles`] of a blank disk. The fields are separate because 0.1.3 knows the size.
     initial_size: Option<u64>,
@@ -23,7 +23,8 @@ pub(crate) struct Placement {
 pub(crate) struct InitialFiles {
     /// The approximate size of their image.
     pub(crate) size: u64,
-    /// Covers all records of an import. Of other files it covers only the first [`InitialFiles::MEASURED`] bytes.
+    /// Covers all records of an import. Of other files it covers only the first [`InitialFiles::MEASURED`]
+    /// bytes.
     pub(crate) digest: u64,
     /// Whether the machine has declared them as a database to import.
     pub(crate) is_import: bool,

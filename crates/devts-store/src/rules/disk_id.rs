@@ -1,8 +1,8 @@
 //! Chooses the id of a new disk. The lowest id founds a store, so the ids decide whose data it starts with.
 //!
-//! An id starts with the wall-clock time in seconds, and ends with 32 random bits. The time is lowered so that
-//! an empty founder does not replace data. It is 0 with a backup, and 1 or 2 with a declared import. With other
-//! files of a disk machine, it is moved back by an amount that grows with their size.
+//! An id starts with the wall-clock time in seconds, and ends with 32 random bits. The time is lowered so
+//! that an empty founder does not replace data. It is 0 with a backup, and 1 or 2 with a declared import.
+//! With other files of a disk machine, it is moved back by an amount that grows with their size.
 
 use crate::storage::backup::MAX_DISK_ID;
 use crate::storage::record::DiskId;
@@ -35,7 +35,8 @@ impl NewDiskId {
         // A founder may already have chosen a blank disk as a voter, so a prompt restart must keep its id.
         // After a day, the time that has passed cannot be told from a change of the files.
         let margin = if initial_size.is_some() { DAY << 32 } else { DiskId::MAX };
-        // A disk whose backup or import is gone would otherwise found an empty store, ahead of one that has it.
+        // A disk whose backup or import is gone would otherwise found an empty store, ahead of one that has
+        // it.
         let lowest = id.saturating_sub(margin).max(MIN_TIME << 32);
         NewDiskId { id, equivalent: (lowest, id.saturating_add(margin)) }
     }

@@ -1,7 +1,8 @@
 //! Who founds a store, and which stores a blank disk stays out of.
 //!
 //! The lowest disk id that may vote is the founder, and [`disk_id`](super::disk_id) gives the lowest ids to
-//! the disks that have data. [`initial_state`](super::initial_state) can still keep it from founding the store.
+//! the disks that have data. [`initial_state`](super::initial_state) can still keep it from founding the
+//! store.
 
 use crate::storage::backup::MAX_DISK_ID;
 use crate::storage::record::DiskId;

@@ -1,7 +1,7 @@
 //! Whether the founder has the data that a new store should start with.
 //!
-//! A backup comes first, then a declared import, and then the largest files. [`disk_id`](super::disk_id) orders
-//! the disks in the same way, so the founder has that data unless it is ambiguous or on a non-voter.
+//! A backup comes first, then a declared import, and then the largest files. [`disk_id`](super::disk_id)
+//! orders the disks in the same way, so the founder has that data unless it is ambiguous or on a non-voter.
 //!
 //! The permission to bootstrap can come from any node that may vote. The founder acts on its behalf, and with
 //! data that is at least as good.
@@ -60,12 +60,14 @@ impl Offers {
         } else if is_same(of_founder) {
             None
         } else {
-            // A voter can have got its permission only after its disk id.
+            // A voter that has called `allow_bootstrap` still has the disk id of an import without
+            // permission.
             Some(if first.never_votes { Obstacle::DataOnNonVoter(*disk) } else { Obstacle::ImportsDiffer })
         }
     }
 
-    /// Returns the disks whose files may have other data than those of `founder`, and lose only by their size.
+    /// Returns the disks whose files may have other data than those of `founder`, and lose only by their
+    /// size.
     pub(crate) fn outgrown_by(&self, founder: DiskId) -> impl Iterator<Item = DiskId> {
         let winner = self.0[&founder].files();
         let has_won_by_size = founder > MAX_DISK_ID && !winner.is_import;

@@ -1,13 +1,13 @@
 //! How a store uses the last free space of a volume.
 //!
 //! A committed command must be applied, and a deletion is a command too. A store that filled its volumes
-//! could therefore neither catch up nor delete anything. So each node keeps a *reserve* free, which covers the
-//! commands in progress and later deletions. As the free space shrinks:
+//! could therefore neither catch up nor delete anything. So each node keeps a *reserve* free, which covers
+//! the commands in progress and later deletions. As the free space shrinks:
 //!
 //! 1. The leader lets fewer commands be in progress, so that they fit.
 //! 2. At twice the reserve, the node gives up its retained log, and keeps its journal small.
-//! 3. At the reserve, the node is *short* of space. Once the voters that are not short form no quorum, the store
-//!    takes only the writes that remove data.
+//! 3. At the reserve, the node is *short* of space. Once the voters that are not short form no quorum, the
+//!    store takes only the writes that remove data.
 
 use devts::rt::Space;
 use serde::{Deserialize, Serialize};
@@ -57,7 +57,8 @@ impl Budget {
         (self.space.available.saturating_sub(self.reserve()) / AMPLIFICATION).saturating_sub(self.backlog)
     }
 
-    /// Returns the size of the commands that a leader may have in progress, after it has `written` more bytes.
+    /// Returns the size of the commands that a leader may have in progress, after it has `written` more
+    /// bytes.
     pub(crate) fn allowance(self, written: u64) -> u64 {
         self.surplus().saturating_sub(written).max(self.step())
     }
@@ -67,14 +68,21 @@ impl Budget {
         written > self.surplus() / 4
     }
 
-    /// `reusable` is the free space within the engine's files. It cannot replace the whole reserve, because the
-    /// journal needs space too.
+    /// `reusable` is the free space within the engine's files. It cannot replace the whole reserve, because
+    /// the journal needs space too.
     pub(crate) fn is_short(self, reusable: u64, was_short: bool) -> bool {
         let free = self.space.available.saturating_sub(self.backlog);
         // Without the margin, each checkpoint would end the shortage for a few commands.
         let margin = if was_short { 2 * self.step() } else { 0 };
-        free.saturating_add(reusable) <= self.reserve() + margin || free < self.reserve() / 2
+        free.saturating_add(reusable) <= self.reserve() + margin || free < self.reserve() / 2 + margin
     }
+}
+
+/// Returns whether to replace a journal of `journal_len` bytes with a checkpoint while space is tight. That
+/// has to free up clearly more space than it takes.
+pub(crate) fn is_checkpoint_worthwhile(budget: Budget, journal_len: usize, checkpoint_len: usize) -> bool {
+    let fits = (checkpoint_len as u64) < budget.space.available;
+    fits && budget.tight_limit().is_some_and(|limit| journal_len > limit + 2 * checkpoint_len)
 }
 
 #[cfg(test)]
@@ -107,7 +115,7 @@ mod tests {
 
     #[test]
     fn reusable_space_replaces_at_most_half_of_the_reserve() {
-        assert!(!budget(2000, 40).is_short(500 * MIB, true));
+        assert!(!budget(2000, 41).is_short(500 * MIB, true));
         assert!(budget(2000, 30).is_short(500 * MIB, true));
     }
 }

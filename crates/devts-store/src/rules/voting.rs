@@ -4,10 +4,10 @@
 //! is missing committed entries. After opening its disk, a node therefore takes part in no election until it
 //! has asked each present peer what that peer remembers.
 //!
-//! If a peer or the disk's own notes remember more than its log holds, the node abstains until it has caught up
-//! with a leader. It keeps its data and its disk id, because all voters may have been restored from images of
-//! different ages. For that case there is one exception: once all voters are present, the node supports the
-//! most recent log.
+//! If a peer or the disk's own notes remember more than its log holds, the node abstains until it has caught
+//! up with a leader. It keeps its data and its disk id, because all voters may have been restored from images
+//! of different ages. For that case there is one exception: once all voters are present, the node supports
+//! the most recent log.
 
 use crate::storage::progress::{OwnProgress, Progress};
 use crate::storage::record::{DiskId, Position};

@@ -1,6 +1,6 @@
 //! How a node with a blank disk founds a store or joins one. [`rules::founding`](crate::rules::founding)
-//! decides which node is the founder, and [`rules::initial_state`](crate::rules::initial_state) whether it has the
-//! right data.
+//! decides which node is the founder, and [`rules::initial_state`](crate::rules::initial_state) whether it
+//! has the right data.
 
 use super::Server;
 use super::common::Common;
@@ -19,9 +19,11 @@ use std::collections::BTreeSet;
 const LOG_TARGET: &str = "devts_nodes::store::server::membership";
 
 const FORBIDDEN: &str = "no instance has the store's data, and an empty store is forbidden by \
-    DEVTS_BOOTSTRAP=never or DEVTS_START_ALONE. Start the instances that have the data, or restore a backup. If \
-    this release adds the store, as a first `Streams::start` does, or if it should start empty, deploy once \
+    DEVTS_BOOTSTRAP=never or DEVTS_START_ALONE. Start the instances that have the data, or restore a backup. \
+    If this release adds the store, as a first `Streams::start` does, or if it should start empty, deploy once \
     without the variable";
+const AWAITS_IMPORT: &str = "the databases to import differ, and one of their instances is missing. Start it, or \
+    restart all instances to found the store without it";
 
 /// Whether the state machine is ready to be the initial state of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,8 +73,8 @@ impl Known {
                     )
                 };
                 format!(
-                    "cannot found the store, because the databases to import differ: {}. To choose one, restart \
-                     the instances with DEVTS_BOOTSTRAP=never on all but the one that has it",
+                    "cannot found the store, because the databases to import differ: {}. To choose one, set \
+                     DEVTS_BOOTSTRAP=never on all other instances, and not on the one that has it",
                     Vec::from_iter(offers.imports().map(describe)).join(", ")
                 )
             }
@@ -84,8 +86,8 @@ impl Known {
         let others = Vec::from_iter(offers.outgrown_by(self.me).map(|disk| self.name(disk)));
         if !others.is_empty() {
             let text = format!(
-                "founding the store from the files of this node, because they are the largest. They replace those \
-                 of {}. If one of those nodes had a more recent database, restore its file `replaced-import-*`",
+                "founding the store from the files of this node, because no others are larger. They replace \
+                 those of {}. If a more recent database is among them, restore its file `replaced-import-*`",
                 others.join(" and ")
             );
             log_line(cx, Level::Warn, LOG_TARGET, text);
@@ -129,7 +131,9 @@ impl Server {
     /// Bootstraps the store if this node is the founder. Otherwise returns a log message about what it is
     /// waiting for. `nodes` is the number of nodes of this kind in the view.
     pub(super) fn try_bootstrap(&mut self, nodes: usize, cx: &mut Cx) -> Option<String> {
-        self.report_differing_imports(cx);
+        if self.review_imports(cx) {
+            return self.differing_imports(cx);
+        }
         let Phase::Blank(blank) = &mut self.phase else { return None };
         let offers = blank.known.offers(&self.common, cx);
         let may_found = offers.obstacle().is_none() && !self.common.replacement.is_pending();
@@ -183,18 +187,25 @@ impl Server {
     pub(super) fn differing_imports(&self, cx: &Cx) -> Option<String> {
         let Phase::Blank(blank) = &self.phase else { return None };
         let offers = blank.known.offers(&self.common, cx);
-        let differ = offers.obstacle() == Some(Obstacle::ImportsDiffer) && !blank.known.members.knows_store();
-        differ.then(|| blank.known.describe(Obstacle::ImportsDiffer, &offers))
+        match offers.obstacle() {
+            _ if blank.known.members.knows_store() => None,
+            Some(Obstacle::ImportsDiffer) => Some(blank.known.describe(Obstacle::ImportsDiffer, &offers)),
+            // The missing node may have the right database, and be restarting because it was chosen.
+            _ => (offers.0.len() < blank.imports_differed_among).then(|| AWAITS_IMPORT.into()),
+        }
     }
 
-    fn report_differing_imports(&mut self, cx: &Cx) {
-        let text = self.differing_imports(cx);
-        if let Phase::Blank(blank) = &mut self.phase
-            && !std::mem::replace(&mut blank.has_reported_imports, text.is_some())
-            && let Some(text) = text
-        {
+    /// Returns whether the imports differ, and logs that once.
+    fn review_imports(&mut self, cx: &Cx) -> bool {
+        let (Some(text), Phase::Blank(blank)) = (self.differing_imports(cx), &mut self.phase) else {
+            return false;
+        };
+        if blank.imports_differed_among == 0 {
             log_line(cx, Level::Error, LOG_TARGET, text);
         }
+        let nodes = blank.known.members.blank(blank.known.me).len();
+        blank.imports_differed_among = blank.imports_differed_among.max(nodes);
+        true
     }
 
     /// Describes what a node without the store's data is waiting for.

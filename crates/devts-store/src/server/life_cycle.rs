@@ -109,7 +109,7 @@ impl Server {
             remembered,
             backup,
             founding: Founding::Unprepared,
-            has_reported_imports: false,
+            imports_differed_among: 0,
         };
         self.phase = Phase::Blank(Box::new(blank));
         Ok(())

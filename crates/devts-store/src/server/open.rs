@@ -122,8 +122,8 @@ impl Opener {
             })?;
         let me = journal.identity().disk;
         let remembered = Remembered::load(&**disk, me);
-        // A disk that has lost its whole log must not keep its vote. And if a backup or a database has arrived or
-        // gone since an earlier start, the present id would make the wrong disk the founder.
+        // A disk that has lost its whole log must not keep its vote. And if a backup or a database has
+        // arrived or gone since an earlier start, the present id would make the wrong disk the founder.
         let has_lost_log = stored.is_none() && remembered.own.committed.term > 0;
         if has_lost_log || (stored.is_none() && new_id.replaces(me)) {
             journal.set_aside().map_err(|source| DataError::Io { file: "the directory".into(), source })?;

@@ -52,8 +52,8 @@ pub(super) struct Blank {
     /// The state from which the store starts, if this node founds it.
     pub(super) backup: Option<Backup>,
     pub(super) founding: Founding,
-    /// Whether the log has said that the databases to import differ.
-    pub(super) has_reported_imports: bool,
+    /// The most blank nodes among which the databases to import have differed, or 0.
+    pub(super) imports_differed_among: usize,
 }
 
 /// A backup that was found in a blank directory.

@@ -2,8 +2,8 @@
 //! it fails. A node therefore campaigns only if a quorum has responded, and no responder knows a working
 //! leader. Silence is no consent, because a node that is cut off hears nothing else.
 //!
-//! A follower does not judge by the time of the last heartbeat, which would delay the election after a crash
-//! of the leader. It passes the query on to its leader.
+//! A follower that has just had a heartbeat passes the query on to its leader. If it simply refused, the
+//! election after a crash of that leader would have to wait.
 
 use super::Server;
 use super::common::Common;

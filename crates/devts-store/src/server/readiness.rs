@@ -166,13 +166,10 @@ impl Server {
         Some(if self.common.host.is_far_behind(cx.now()) {
             // A slow command delays all nodes, so it must not take them out of the load balancer.
             "the store's state machine is far behind its Raft log".into()
-        } else if let Some(shortage) = member.and_then(|member| member.volume.problem()) {
-            shortage.into()
         } else if readiness.has_caught_up {
-            let is_behind = member.is_some_and(|member| member.lag.is_far_behind(cx.now()));
-            is_behind.then(|| {
-                "the store's replica is far behind its peers: its link or its disk is too slow".into()
-            })?
+            let is_behind = member?.lag.is_far_behind(cx.now());
+            let text = "the store's replica is far behind its peers: its link or its disk is too slow";
+            member?.volume.problem().or(is_behind.then_some(text))?.into()
         } else if self.phase.closure() == Some(Closure::Restoring) {
             "the store is being restored".into()
         } else if self.phase.known().rollback.is_abstaining() {

@@ -3,6 +3,8 @@
 //! Voters report their [`Progress`] to their peers, which respond with what they remembered before. Each node
 //! also notes its own progress beside its log, which reveals a damaged end even if those peers are down.
 //! [`rules::voting`](crate::rules::voting) decides what the node may do meanwhile.
+//!
+//! A report also says whether the voter is stalled, or short of space.
 
 use super::Server;
 use super::common::Common;
@@ -25,7 +27,8 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::rollback";
 
-/// The interval between two reports to a peer, and the timeout of each. It is also the interval between two saves.
+/// The interval between two reports to a peer, and the timeout of each. It is also the interval between two
+/// saves.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How long a node abstains before it logs what it is waiting for.
 const WARN_AFTER: Duration = Duration::from_secs(5);
@@ -292,8 +295,8 @@ impl Member {
             self.reports.held_vote = Some(packet);
             return None;
         }
-        // The disk has forgotten that this term is over, and must not help its leader to commit. It may be the
-        // only one to know, so it does not just drop the message: its response deposes that leader.
+        // The disk has forgotten that this term is over, and must not help its leader to commit. It may be
+        // the only one to know, so it does not just drop the message: its response deposes that leader.
         if let Some(abstention) = &self.known.rollback.abstention
             && matches!(packet.body, Body::AppendEntries { .. })
             && packet.term < abstention.term
@@ -321,7 +324,9 @@ impl Member {
             reports.next_save = Duration::MAX;
             let disk = common.directory.disk.clone();
             let remembered = reports.remembered.clone();
-            self.then(cx, unblock_disk(cx, move || remembered.save(&*disk)), |member, _, cx, ()| {
+            self.then(cx, unblock_disk(cx, move || remembered.save(&*disk)), |member, _, cx, saved| {
+                // The error needs no log line, because the journal reports a failing disk.
+                member.reports.has_unsaved_changes |= saved.is_err();
                 member.reports.next_save = cx.now() + INTERVAL;
                 Ok(())
             });

@@ -5,7 +5,8 @@ use super::context::Cx;
 use super::host::condition::Hold;
 use super::member::Member;
 use crate::error::StoreError;
-use crate::rules::space::{Budget, Supply};
+use crate::raft::replica::Replica;
+use crate::rules::space::{Budget, Supply, is_checkpoint_worthwhile};
 use crate::support::logging::log_line;
 use devts::rt::Space;
 use devts::toolkit::{format_size, unblock_disk};
@@ -18,8 +19,14 @@ const LOG_TARGET: &str = "devts_nodes::store::server::disk";
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The size of the commands that a leader lets be in progress before its first measurement.
 const FIRST_ALLOWANCE: u64 = 256 << 10;
+/// How long no early checkpoint follows a failed one.
+const CHECKPOINT_PAUSE: Duration = Duration::from_secs(10);
 /// Commands wait this long before they are refused, because a sync and a checkpoint may free up enough space.
 const GRACE: Duration = Duration::from_secs(2);
+
+const STORE_IS_FULL: &str = "the store's volumes are nearly full, so it only serves reads and removes data. \
+    Delete data, or enlarge them";
+const NODE_IS_SHORT: &str = "the volume of a replica is nearly full. Free up space on it, or enlarge it";
 
 #[derive(Debug, Default)]
 pub(super) struct Volume {
@@ -27,6 +34,12 @@ pub(super) struct Volume {
     budget: Option<Budget>,
     /// The bytes that were written to the journal since that measurement started.
     written: u64,
+    /// The size of the last checkpoint. After a failed one, this includes the records before it.
+    checkpoint_len: usize,
+    /// The size of the journal that the checkpoint in progress replaces.
+    replaced_len: usize,
+    /// Set after a failed checkpoint, which may have filled the volume for a moment.
+    checkpoints_paused_until: Option<Duration>,
     is_measured: bool,
     is_measuring: bool,
     next_measurement: Duration,
@@ -35,14 +48,29 @@ pub(super) struct Volume {
     is_store_full_since: Option<Duration>,
 }
 
+/// Returns the approximate size of a checkpoint of this replica.
+fn checkpoint_len(replica: &Replica) -> usize {
+    let map = replica.map();
+    map.bytes() + map.machine.state_len() + map.machine.commands_len()
+}
+
 impl Volume {
-    pub(super) fn on_write(&mut self, bytes: usize) {
-        self.written += bytes as u64;
+    pub(super) fn new(replica: &Replica) -> Volume {
+        Volume { checkpoint_len: checkpoint_len(replica), ..Volume::default() }
     }
 
-    /// See [`Budget::tight_limit`].
-    pub(super) fn tight_limit(&self) -> Option<usize> {
-        self.budget?.tight_limit()
+    pub(super) fn on_checkpoint_started(&mut self, replica: &Replica) {
+        self.replaced_len = self.checkpoint_len + replica.bytes_since_checkpoint();
+        self.checkpoint_len = checkpoint_len(replica);
+    }
+
+    pub(super) fn on_checkpoint_failed(&mut self, now: Duration) {
+        self.checkpoint_len = self.replaced_len;
+        self.checkpoints_paused_until = Some(now + CHECKPOINT_PAUSE);
+    }
+
+    pub(super) fn on_write(&mut self, bytes: usize) {
+        self.written += bytes as u64;
     }
 
     /// Returns how many further bytes of commands a leader may append, beside those `in_progress`.
@@ -68,14 +96,7 @@ impl Volume {
 
     /// Describes a shortage of the store or of this node.
     pub(super) fn problem(&self) -> Option<&'static str> {
-        if self.is_store_full() {
-            Some(
-                "the store's volumes are nearly full, so it only serves reads and removes data. Delete data, or enlarge them",
-            )
-        } else {
-            self.is_short
-                .then_some("the volume of a replica is nearly full. Free up space on it, or enlarge it")
-        }
+        if self.is_store_full() { Some(STORE_IS_FULL) } else { self.is_short.then_some(NODE_IS_SHORT) }
     }
 }
 
@@ -88,6 +109,18 @@ impl Member {
         } else {
             Supply::Ample
         }
+    }
+
+    /// Returns whether a checkpoint would free up space that is tight.
+    pub(super) fn needs_early_checkpoint(&self) -> bool {
+        let Member { volume, replica, .. } = self;
+        let is_worthwhile = |budget| {
+            let journal_len = volume.checkpoint_len + replica.bytes_since_checkpoint();
+            is_checkpoint_worthwhile(budget, journal_len, checkpoint_len(replica))
+        };
+        !self.writes_checkpoint
+            && volume.checkpoints_paused_until.is_none()
+            && volume.budget.is_some_and(is_worthwhile)
     }
 
     /// Starts a measurement if one is due.
@@ -117,11 +150,13 @@ impl Member {
         volume.budget = budget;
         volume.is_measured = true;
         volume.is_measuring = false;
-        let tight_limit = volume.tight_limit();
+        volume.checkpoints_paused_until.take_if(|until| cx.now() >= *until);
+        let tight_limit = budget.and_then(Budget::tight_limit);
         // The state machine changes the space too, and a shortage should end promptly.
         volume.next_measurement = cx.now() + if tight_limit.is_some() { INTERVAL / 10 } else { INTERVAL };
         let short = budget.filter(|budget| budget.is_short(common.host.reusable_bytes(), volume.is_short));
         common.host.set_tight_limit(tight_limit);
+        common.machine.set_short_of_space(short.is_some());
         if std::mem::replace(&mut volume.is_short, short.is_some()) != short.is_some() {
             log_shortage(short, cx);
             self.review_supplies(common, cx.now());
@@ -132,16 +167,16 @@ impl Member {
         }
     }
 
-    /// Decides whether the store is full. One small volume does not limit the others.
+    /// Decides whether the store is full. An absent voter counts as having space, or one small volume would
+    /// stop the writes during each restart of another node.
     pub(super) fn review_supplies(&mut self, common: &Common, now: Duration) {
-        let is_ample = |disk| self.supply_of(disk, common, now) == Supply::Ample;
-        let is_full = self.is_quorum_present()
-            && !self.replica.is_quorum(|disk| self.is_voter_present(disk) && is_ample(disk));
+        let is_full = !self.replica.is_quorum(|disk| self.supply_of(disk, common, now) == Supply::Ample);
         let since = &mut self.volume.is_store_full_since;
         *since = is_full.then_some(since.unwrap_or(now));
     }
 
-    /// Returns whether a quorum is running, but so many of its disks are full that no node can serve the store.
+    /// Returns whether a quorum is running, but so many of its disks are full that no node can serve the
+    /// store.
     pub(super) fn is_quorum_exhausted(&self, common: &Common, now: Duration) -> bool {
         let works =
             |disk| self.is_voter_present(disk) && self.supply_of(disk, common, now) != Supply::Exhausted;
@@ -154,8 +189,8 @@ fn log_shortage(short: Option<Budget>, cx: &Cx) {
         return log_line(cx, Level::Info, LOG_TARGET, "the store's volume has enough free space again");
     };
     let text = format!(
-        "the store's volume is nearly full: {} are free, and the reserve is {}. While that holds for most voters, \
-         the store only serves reads and removes data. Delete data, or enlarge the volume",
+        "the store's volume is nearly full: {} are free, and the reserve is {}. While that holds for most \
+         voters, the store only serves reads and removes data. Delete data, or enlarge the volume",
         format_size(budget.space.available as usize),
         format_size(budget.reserve() as usize)
     );

@@ -14,6 +14,7 @@ use devts::rt::Disk;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::io;
 
 const FILE: &str = "peers";
 
@@ -72,9 +73,15 @@ impl Remembered {
         [section(encode(&self.peers)), section(encode(&self.own))].concat()
     }
 
-    /// Errors are ignored, because the journal reports a failing disk.
-    pub(crate) fn save(&self, disk: &dyn Disk) {
-        _ = disk.open(FILE).and_then(|file| file.write_at(0, &self.encode()).and_then(|()| file.sync()));
+    pub(crate) fn save(&self, disk: &dyn Disk) -> io::Result<()> {
+        let file = disk.open(FILE)?;
+        file.write_at(0, &self.encode())?;
+        file.sync()
+    }
+
+    /// Returns whether the directory has ever held a replica.
+    pub(crate) fn exists(disk: &dyn Disk) -> bool {
+        disk.open_read_only(FILE).is_ok()
     }
 }
 
@@ -90,7 +97,7 @@ mod tests {
     use super::{OwnProgress, PeerProgress, Position, Progress, Remembered};
 
     const FORMAT_1: &[u8] = b"\x48\x77\x88\x1f\xa6\x65\x77\xa2\x01\x09\x02\x05";
-    const OWN_SECTION: &[u8] = b"OWNSECTION";
+    const OWN_SECTION: &[u8] = b"\x1c\x60\xfc\xec\x93\x38\x95\xf7\x07\x02\x04\x02\x06";
 
     fn without_own(disk: u64) -> Remembered {
         let peers = PeerProgress::from([(9, Progress { term: 2, index: 5 })]);

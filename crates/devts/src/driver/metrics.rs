@@ -13,8 +13,8 @@ use crate::node_core::Core;
 use crate::sync::lock;
 use devts_proto::Instant;
 use devts_proto::claim::GUEST;
-use devts_proto::sorted::{SortedMap, SortedSet};
 use metrics::Label;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -154,9 +154,9 @@ pub(super) struct Metrics {
     next: Instant,
     /// The last published values. Only increments are published, so that the counters stay monotonic when a
     /// node restarts within the same process.
-    counters: SortedMap<Series, u64>,
-    histograms: SortedMap<&'static str, Histogram>,
-    gauges: SortedSet<Series>,
+    counters: BTreeMap<Series, u64>,
+    histograms: BTreeMap<&'static str, Histogram>,
+    gauges: BTreeSet<Series>,
 }
 
 impl Driver {

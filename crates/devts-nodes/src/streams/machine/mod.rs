@@ -102,9 +102,9 @@ impl Machine for History {
         at.index()
     }
 
-    /// The retention bounds the state, and an append removes as much as it needs.
-    fn makes_room(_: &Command) -> bool {
-        true
+    /// This matters only on full volumes, because the retention keeps the state below `MAX_BYTES`.
+    fn makes_room(Command(operation): &Command) -> bool {
+        !matches!(operation, Operation::Append { .. })
     }
 
     fn publish_gauges(&self, node: &Cluster, _time: Duration) {

@@ -1,8 +1,8 @@
 //! The end of a change of voters, when the leader has appended the final configuration and its successors may
 //! still have only the joint one.
 //!
-//! If the change removes the leader, it can no longer campaign. A successor with the joint configuration needs
-//! a majority of the old voters, and with one or two of them that includes the old leader, whose log is
+//! If the change removes the leader, it can no longer campaign. A successor with the joint configuration
+//! needs a majority of the old voters, and with one or two of them that includes the old leader, whose log is
 //! longer. By Raft's ordinary rule no node could win (the Raft thesis, section 4.2.2).
 
 use super::{Replica, is_quorum_of};
@@ -11,12 +11,12 @@ use crate::storage::record::{DiskId, Position};
 use noraft::{ClusterConfig, LogIndex};
 
 impl Replica {
-    /// Returns whether this replica may vote for a candidate whose log ends at `last`, although its own log is
-    /// longer.
+    /// Returns whether this replica may vote for a candidate whose log ends at `last`, although its own log
+    /// is longer.
     ///
     /// The candidate has the joint configuration that has removed this replica's vote, and all entries before
-    /// it. A later entry is committed only with a majority of the new voters. The candidate needs that majority
-    /// too, and its members compare the logs as usual.
+    /// it. A later entry is committed only with a majority of the new voters. The candidate needs that
+    /// majority too, and its members compare the logs as usual.
     pub(super) fn is_log_of_successor(&self, last: Position) -> bool {
         let log = self.raft.log();
         let leads_to_latest = |config: &ClusterConfig| {

@@ -12,6 +12,7 @@ use crate::server::loading::watch_loading;
 use crate::server::phase::Fault;
 use crate::server::polled::Polled;
 use crate::storage::activity::Activity;
+use crate::storage::progress::Remembered;
 use crate::storage::temporary::Purpose;
 use crate::support::logging::{log_line, with_store_name};
 use crate::support::sync::lock;
@@ -125,10 +126,13 @@ impl Worker {
         let lock = locked.map_err(|source| JoinError::Data { directory: directory.path.clone(), source })?;
         let temporary = directory.temporary.clone();
         let progress = activity.clone();
+        let disk = directory.disk.clone();
         let resume = move |engine: &mut Engine| {
             temporary.sweep(&[Purpose::Image]); // the machine may need the space
             engine.resume(lock)?;
-            (engine.files().applied.index == 0).then(|| engine.measure(&progress)).transpose()
+            (engine.files().applied.index == 0)
+                .then(|| engine.measure(Remembered::exists(&*disk), &progress))
+                .transpose()
         };
         let opened = unblock_disk(cx, move || operate(&engine, resume));
         let (measured, files) = watch_loading(cx, directory, activity, opened).await?.map_err(|why| {

@@ -28,8 +28,8 @@ const LOG_TARGET: &str = "devts_nodes::store::server::machine::timers";
 const BATCH_TICKS: usize = 256;
 /// The target size of the commands that a batch fires. The last command may exceed it.
 const BATCH_BYTES: usize = 256 << 10;
-/// How far the time of a [`Stall`](crate::machine::clock::Stall) may run ahead before a tick records it, although
-/// no timer is due. Otherwise a restart would delay the timers.
+/// How far the time of a [`Stall`](crate::machine::clock::Stall) may run ahead before a tick records it,
+/// although no timer is due. Otherwise a restart would delay the timers.
 const STALL_STEP: Duration = Duration::from_secs(1);
 /// The timeout of the query whether a peer can apply a batch, and the delay after timers were held back.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);

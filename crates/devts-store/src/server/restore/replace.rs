@@ -120,8 +120,8 @@ impl Replacement {
             || self.lost_store().is_some_and(|lost| !recovery_yields_to(founders, lost))
     }
 
-    /// Returns whether a restore is about to replace this node's disk. A store that was founded with that disk as
-    /// a voter would lose its vote at once, and might never have a quorum.
+    /// Returns whether a restore is about to replace this node's disk. A store that was founded with that
+    /// disk as a voter would lose its vote at once, and might never have a quorum.
     pub(in crate::server) fn is_pending(&self) -> bool {
         self.upload.is_some() || self.is_checking
     }

@@ -151,17 +151,6 @@ impl Server {
 }
 
 impl Member {
-    /// Returns whether a checkpoint would free up space that is tight. It contains the commands that the state
-    /// machine has yet to sync or compact, so it waits until they are few.
-    pub(super) fn needs_early_checkpoint(&self) -> bool {
-        self.volume.tight_limit().is_some_and(|limit| {
-            let replica = &self.replica;
-            !self.writes_checkpoint
-                && replica.needs_checkpoint(limit)
-                && replica.map().machine.commands_len() <= limit
-        })
-    }
-
     /// Trims the in-memory log, and returns the state for a checkpoint if one is due. The replica's output
     /// must just have been taken.
     pub(super) fn compact_log(&mut self, common: &Common) -> Option<DurableState> {
@@ -170,6 +159,9 @@ impl Member {
         let limits = common.host.log_limits(common.machine_type, replica);
         let retained = self.retention.next_after(&limits, replica);
         let is_due = is_early || (!self.writes_checkpoint && replica.needs_checkpoint(limits.journal));
+        if is_due {
+            self.volume.on_checkpoint_started(replica);
+        }
         let state = is_due.then(|| replica.checkpoint(retained));
         let is_connected = |disk| self.known.members.node(disk).is_some();
         let needed = match retained {

@@ -69,7 +69,10 @@ fn imports_that_differ_stop_the_first_start_until_one_is_chosen() {
         let errors = logs::lines("databases to import differ");
         assert!(errors[0].starts_with("ERROR") && errors[0].contains("DEVTS_BOOTSTRAP=never"), "{errors:?}");
 
-        nodes[2] = start(&power_cycle(world, &hosts[2]), without_bootstrap(declared(OUTDATED))).await?;
+        let host = power_cycle(world, &hosts[2]);
+        world.sleep(20 * SECOND).await;
+        nodes[0].assert_cannot_serve("one of their instances is missing");
+        nodes[2] = start(&host, without_bootstrap(declared(OUTDATED))).await?;
         assert_all_read(&nodes, CURRENT).await
     });
 }
@@ -119,7 +122,7 @@ fn largest_of_undeclared_databases_wins_with_a_warning() {
         let nodes =
             start_all(hosts, &[undeclared(CURRENT), undeclared(CURRENT), undeclared(OUTDATED)]).await?;
         assert_all_read(&nodes, OUTDATED).await?;
-        let warnings = logs::lines("because they are the largest");
+        let warnings = logs::lines("because no others are larger");
         assert!(warnings.len() == 1 && warnings[0].starts_with("WARN"), "{warnings:?}");
         Ok(())
     });

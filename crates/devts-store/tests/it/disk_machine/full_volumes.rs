@@ -7,7 +7,7 @@ use bytes::Bytes;
 use devts::rt::File;
 use devts::sim::{self, Shared, World};
 use devts::{Process, Result};
-use devts_store::{At, DiskMachine, OnDisk, Snapshot, Store, StoreError, StoreHandle};
+use devts_store::{At, DiskMachine, Machine, OnDisk, Snapshot, Store, StoreError, StoreHandle};
 use futures_util::future::{join_all, try_join_all};
 use serde::{Deserialize, Serialize};
 
@@ -214,6 +214,47 @@ fn instances_stay_in_the_load_balancer_if_all_their_disks_are_full() {
         for node in &nodes {
             assert!(node.process.ready().is_err());
             node.process.can_serve()?;
+        }
+        Ok(())
+    });
+}
+
+/// A state in memory, which takes space in the journal and its checkpoints.
+#[derive(Default, Serialize, Deserialize)]
+struct Heap(Vec<Bytes>);
+
+impl Machine for Heap {
+    const NAME: &'static str = "heap";
+    type Command = Edit;
+    type Reply = ();
+
+    fn apply(&mut self, edit: Edit, _: &mut At) {
+        match edit {
+            Edit::Insert(row) => self.0.push(row),
+            Edit::DeleteAll => self.0.clear(),
+        }
+    }
+
+    fn makes_room(edit: &Edit) -> bool {
+        Rows::makes_room(edit)
+    }
+}
+
+#[test]
+fn machine_in_memory_takes_writes_again_after_a_deletion() {
+    with_hosts(5, async |world, hosts| {
+        hosts.iter().for_each(|host| host.disk().set_capacity(Some(VOLUME)));
+        let stores = crate::hosts::start_all::<Heap>(&hosts[..3]).await?;
+        let insert = || stores[0].apply(Edit::Insert(vec![7; ROW].into()));
+        for _ in 0..2 {
+            let mut inserted = 0;
+            while insert().await.inspect_err(|error| assert_eq!(*error, StoreError::StorageFull)).is_ok() {
+                inserted += 1;
+            }
+            assert!(inserted > 40, "only {inserted} rows have fitted");
+            assert_eq!(stores[1].read(|heap| heap.0.len()).await?, inserted);
+            stores[2].apply(Edit::DeleteAll).await?;
+            world.sleep(15 * SECOND).await;
         }
         Ok(())
     });
