@@ -116,6 +116,12 @@ impl<T: Ord> FromIterator<T> for SortedSet<T> {
     }
 }
 
+impl<T: Ord, const N: usize> From<[T; N]> for SortedSet<T> {
+    fn from(items: [T; N]) -> Self {
+        items.into_iter().collect()
+    }
+}
+
 impl<T> IntoIterator for SortedSet<T> {
     type Item = T;
     type IntoIter = vec::IntoIter<T>;

@@ -77,7 +77,7 @@ mod tests {
             voters: [1, 2, 3].into(),
             present: [2, 3].into(),
             asked: [2, 3].into(),
-            log_ends: [(2, at(7)), (3, at(9))].into_iter().collect(),
+            log_ends: [(2, at(7)), (3, at(9))].into(),
         }
     }
 
@@ -114,7 +114,7 @@ mod tests {
         assert!(abstaining.may_support(at(9)));
         assert!(!abstaining.may_support(at(8)));
         assert!(!Voter { present: [2].into(), ..abstaining.clone() }.may_support(at(9)));
-        assert!(!Voter { log_ends: [(2, at(7))].into_iter().collect(), ..abstaining }.may_support(at(9)));
+        assert!(!Voter { log_ends: [(2, at(7))].into(), ..abstaining }.may_support(at(9)));
     }
 
     #[test]

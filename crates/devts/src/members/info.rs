@@ -172,8 +172,8 @@ impl std::error::Error for InfoError {
 mod tests {
     use super::{Infos, MAX_ENTRIES, encode_info, evict_for};
     use devts_proto::NodeId;
+    use devts_proto::sorted::SortedMap;
     use serde::{Deserialize, Serialize};
-    use std::collections::BTreeMap;
 
     /// Evicting entries only in key order would remove the long-lived nodes of a cluster, which often have
     /// the lowest ids.

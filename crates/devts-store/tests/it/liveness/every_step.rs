@@ -15,7 +15,9 @@ use devts::Result;
 use devts::sim::host::{Mode, What};
 use devts::sim::{Fault, MachineId, Settings, SimCluster, World};
 use devts_nodes::backup::Backups;
+use devts_store::internal::attempt;
 use devts_store::{Store, StoreHandle};
+use futures_util::FutureExt;
 use futures_util::future::join;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -126,8 +128,16 @@ async fn perform(
             let backups = || Backups::new(store(cluster, 0).node());
             let backup = backups().take().await?;
             store(cluster, 0).apply(UNDONE).await?;
-            let (restored, period) = interrupt(world, backups().replace(&backup), fault).await?;
-            if restored.is_err() {
+            let first = store(cluster, 0);
+            let client = backups();
+            // The call runs outside of the hosts, so it would outlive a crash of the node whose timers it
+            // uses.
+            let is_restored = attempt::first(
+                client.replace(&backup).map(|outcome| outcome.is_ok()),
+                first.node().stopped().map(|_| false),
+            );
+            let (is_restored, period) = interrupt(world, is_restored, fault).await?;
+            if !is_restored {
                 cluster.settled(90 * SECOND).await.expect("the nodes find each other again");
                 backups().replace(&backup).await?;
             }
@@ -140,7 +150,9 @@ async fn perform(
 /// Runs the operation and checks that the store recovers. Without a case, returns the steps.
 fn run(operation: Operation, shape: Shape, case: Option<Case>) -> BTreeSet<(Duration, usize)> {
     logs::capture();
-    let world = World::with(1, Settings::default(), if case.is_none() { Mode::keep() } else { Mode::Hash });
+    let mut settings = Settings::default();
+    settings.limit = 600 * SECOND;
+    let world = World::with(1, settings, if case.is_none() { Mode::keep() } else { Mode::Hash });
     let cluster = SimCluster::new(&world, shape.nodes(), move |place| {
         place.disk().set_speed(Some(DISK_SPEED));
         shape.join(place, |store| store)
@@ -162,7 +174,7 @@ fn run(operation: Operation, shape: Shape, case: Option<Case>) -> BTreeSet<(Dura
         }
         Result::Ok(period)
     };
-    let outcome = world.block_on(scenario).unwrap();
+    let outcome = world.block_on(scenario).unwrap_or_else(|stuck| Err(stuck.into()));
     let period = outcome.unwrap_or_else(|error| {
         panic!("{case:?}: {error}\n{}", logs::lines("")[..logs::count("").min(30)].join("\n"))
     });

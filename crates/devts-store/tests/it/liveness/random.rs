@@ -71,7 +71,7 @@ fn store_of_any_shape_recovers_from_random_faults() {
             }
         });
         supervise(run.cluster());
-        if shape.voters > 1 && sim.random() % 2 == 0 {
+        if shape.voters > 1 && sim.random().is_multiple_of(2) {
             sim.cold_start();
         }
         sim.always("the trail is linearizable", move || check.verdict());
