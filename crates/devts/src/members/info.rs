@@ -184,7 +184,7 @@ mod tests {
             evict_for(&mut map, &node, |node| *node < 3);
             map.insert(node, ());
         }
-        assert_eq!(map.into_keys().collect::<Vec<_>>(), [0, 1, 2, MAX_ENTRIES]);
+        assert_eq!(map.keys().copied().collect::<Vec<_>>(), [0, 1, 2, MAX_ENTRIES]);
     }
 
     #[derive(Serialize, Deserialize)]
