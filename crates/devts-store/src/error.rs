@@ -113,7 +113,7 @@ impl fmt::Display for StoreError {
             StoreError::LeaseLost => "the lease was lost, and another node may hold it: stop the work",
             StoreError::StorageFull => {
                 "a disk of the store is full, so nothing has happened: free up space on the node that logs \
-                 the full disk"
+                 the full disk, or delete data if all are nearly full"
             }
             StoreError::Full => {
                 "the store is full, so nothing has happened: the limits are 8 MiB for the map, 7 MiB for \

@@ -58,6 +58,7 @@ pub(crate) struct Remembered {
 impl Remembered {
     /// Reads the file of the disk with the id `me`.
     pub(crate) fn load(disk: &dyn Disk, me: DiskId) -> Remembered {
+        _ = disk.make_private(FILE); // a copy may have opened it to other users
         Remembered::decode(&disk.read(FILE).unwrap_or_default(), me)
     }
 
