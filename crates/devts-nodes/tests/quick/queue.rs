@@ -306,7 +306,7 @@ fn hung_job_shows_in_a_gauge_and_does_not_hold_up_the_stop_of_another_instance()
 
 #[test]
 #[ignore = "slow"]
-fn delays_and_retries_end_while_the_time_of_the_store_stands_still() {
+fn delays_and_retries_end_while_the_time_of_the_store_is_ahead_of_its_clocks() {
     scenario(30, async |run| {
         let jump =
             |by_ms| (0..3).try_for_each(|at| run.apply(&Fault::WallJump { node: MachineId(at), by_ms }));
@@ -315,7 +315,7 @@ fn delays_and_retries_end_while_the_time_of_the_store_stands_still() {
         queues(&run, 0).queue::<u64>("other").push(0).await?;
         jump(-365 * DAY_MILLIS)?;
         run.sleep(4 * SECOND).await;
-        let frozen = queues(&run, 0).store().time().await?;
+        let before = queues(&run, 0).store().time().await?;
         for at in 0..3 {
             jobs(&run, at).workers_with(1, async |_, attempt| match attempt.number {
                 1 => Err("the first attempt fails"),
@@ -328,7 +328,7 @@ fn delays_and_retries_end_while_the_time_of_the_store_stands_still() {
         run.sleep(10 * SECOND).await;
         let stats = jobs(&run, 0).stats().await?;
         assert_eq!((stats.failures, stats.completed), (1, 1));
-        assert_eq!(queues(&run, 0).store().time().await?, frozen);
+        assert!(queues(&run, 0).store().time().await? > before + 13 * SECOND);
         Ok(())
     });
 }
