@@ -67,6 +67,7 @@ pub mod member;
 pub mod overlay;
 pub mod rng;
 pub mod session;
+#[doc(hidden)]
 pub mod sorted;
 pub mod table;
 pub mod time;

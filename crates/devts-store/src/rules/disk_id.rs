@@ -18,6 +18,11 @@ const MIN_TIME: u64 = 3;
 /// outweighs five days between the starts of two nodes.
 const AGE_PER_DOUBLING: u64 = 365 * DAY;
 
+/// Returns whether the disk got its id with a backup or a declared import.
+pub(crate) fn brings_data(disk: DiskId) -> bool {
+    disk >> 32 < MIN_TIME
+}
+
 /// The id that a disk gets if it is new.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NewDiskId {

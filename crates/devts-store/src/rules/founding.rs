@@ -1,9 +1,11 @@
-//! Who founds a store, and which stores a blank disk stays out of.
+//! Who founds a store, which stores a blank disk stays out of, and when a new store is given up.
 //!
 //! The lowest disk id that may vote is the founder, and [`disk_id`](super::disk_id) gives the lowest ids to
 //! the disks that have data. [`initial_state`](super::initial_state) can still keep it from founding the
 //! store.
 
+use super::disk_id::brings_data;
+use crate::raft::voters::quorum_of;
 use crate::storage::backup::MAX_DISK_ID;
 use crate::storage::record::DiskId;
 use std::collections::BTreeSet;
@@ -56,9 +58,28 @@ pub(crate) fn recovery_yields_to(founders: &BTreeSet<DiskId>, lost: &BTreeSet<Di
     is_restored || founders == lost
 }
 
+/// Returns whether a disk gives up the store of `founders`, which has had no leader, for that of `others`.
+/// `defectors` are the disks that belong to the latter.
+///
+/// A founder can be cut off before its first voters hear of the store, and they may then found another one
+/// with the spares. Without them, the first store can never elect a leader, so it holds nothing but its initial
+/// state. That may be the only backup or import, which does not yield to a store that has started empty.
+pub(crate) fn new_store_yields_to(
+    founders: &BTreeSet<DiskId>,
+    others: &BTreeSet<DiskId>,
+    defectors: &BTreeSet<DiskId>,
+) -> bool {
+    let has_data = |founders: &BTreeSet<DiskId>| founders.first().copied().is_some_and(brings_data);
+    let can_elect = founders.difference(defectors).count() >= quorum_of(founders.len());
+    !can_elect && (has_data(others) || !has_data(founders))
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{Census, Duration, MAX_DISK_ID, STABLE, recovery_yields_to};
+    use super::{Census, Duration, MAX_DISK_ID, STABLE, new_store_yields_to, recovery_yields_to};
+
+    /// The id of a disk without a backup or an import.
+    const EMPTY: u64 = 1 << 60;
 
     fn first_of_three() -> Census {
         Census {
@@ -100,6 +121,18 @@ mod tests {
         assert_eq!(Census { me: 2, ..three }.founders(), None);
         assert_eq!(four.founders(), None);
         assert_eq!(Census { me: 2, ..four }.founders(), Some([2, 3, 4].into()));
+    }
+
+    #[test]
+    fn new_store_yields_only_once_it_cannot_elect_a_leader_and_never_its_data_to_an_empty_one() {
+        let yields = |founder: u64, other_founder: u64, defectors: &[u64]| {
+            let founders = [founder, EMPTY + 1, EMPTY + 2].into();
+            new_store_yields_to(&founders, &[other_founder].into(), &defectors.iter().copied().collect())
+        };
+        let both = [EMPTY + 1, EMPTY + 2];
+        assert!(yields(EMPTY, EMPTY + 1, &both) && yields(EMPTY, 2, &both) && yields(1, 2, &both));
+        assert!(!yields(EMPTY, EMPTY + 1, &[EMPTY + 1, EMPTY + 3]));
+        assert!(!yields(1, EMPTY + 1, &both));
     }
 
     #[test]

@@ -108,6 +108,14 @@ impl Common {
         }
     }
 
+    /// Forgets what refers to the indexes of the previous store.
+    pub(super) fn forget_history(&mut self) {
+        self.watchers.reset();
+        self.host.forget_history();
+        self.machine.forget_history();
+        self.clocks = Clocks::default();
+    }
+
     /// Returns the state that this node is receiving or installing.
     pub(super) fn transfer(&self) -> Option<Arc<Transfer>> {
         self.host.transfer().or_else(|| self.transfer.upgrade())

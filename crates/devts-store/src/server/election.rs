@@ -45,7 +45,7 @@ impl Member {
             return;
         };
         self.known.logged_term = term;
-        let name = if leader == self.known.me { "this node".into() } else { self.known.members.name(leader) };
+        let name = self.known.name(leader);
         log_line(cx, Level::Info, LOG_TARGET, format_args!("{name} is the leader in term {term}"));
     }
 

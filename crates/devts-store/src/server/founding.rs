@@ -6,10 +6,13 @@ use super::Server;
 use super::common::Common;
 use super::context::Cx;
 use super::known::Known;
+use super::member::Member;
 use super::phase::{Backup, Blank, Fault, Phase};
 use crate::raft::placement::{InitialFiles, Placement};
-use crate::rules::founding::Census;
+use crate::rules::disk_id::brings_data;
+use crate::rules::founding::{Census, new_store_yields_to};
 use crate::rules::initial_state::{Obstacle, Offers};
+use crate::storage::journal::JournalState;
 use crate::storage::record::{DiskId, DurableState};
 use crate::support::logging::log_line;
 use devts::toolkit::format_size;
@@ -24,6 +27,18 @@ const FORBIDDEN: &str = "no instance has the store's data, and an empty store is
     without the variable";
 const AWAITS_IMPORT: &str = "the databases to import differ, and one of their instances is missing. Start it, or \
     restart all instances to found the store without it";
+const AWAITS_DATA: &str = "the instance that has a backup or a database to import is missing. Start it, or \
+    restart all instances to found an empty store";
+
+/// What a blank disk has seen of the data that the blank nodes bring. Each field has the most nodes among which
+/// that was so, or 0.
+///
+/// While fewer nodes are present, the missing one may have the right data, and be restarting or cut off.
+#[derive(Debug, Default)]
+pub(super) struct SeenOffers {
+    with_data: usize,
+    with_differing_imports: usize,
+}
 
 /// Whether the state machine is ready to be the initial state of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,10 +64,6 @@ impl Known {
         let offer =
             |disk| (disk, if disk == self.me { common.offer(cx) } else { self.members.placement(disk) });
         Offers(self.members.blank(self.me).into_iter().map(offer).collect())
-    }
-
-    fn name(&self, disk: DiskId) -> String {
-        if disk == self.me { "this node".into() } else { self.members.name(disk) }
     }
 
     fn describe(&self, obstacle: Obstacle, offers: &Offers) -> String {
@@ -127,12 +138,25 @@ impl Blank {
     }
 }
 
+impl Member {
+    /// Returns whether this node should give up its store for that of `others`, and can do so now.
+    pub(super) fn should_yield_to(&self, others: &BTreeSet<DiskId>) -> bool {
+        let has_had_leader = self.replica.last().term > 0;
+        let is_writing = self.journal_state != JournalState::Idle || self.writes_checkpoint;
+        let founders = self.replica.founders();
+        !has_had_leader
+            && !is_writing
+            && founders != others
+            && new_store_yields_to(founders, others, &self.known.members.of_store(others))
+    }
+}
+
 impl Server {
     /// Bootstraps the store if this node is the founder. Otherwise returns a log message about what it is
     /// waiting for. `nodes` is the number of nodes of this kind in the view.
     pub(super) fn try_bootstrap(&mut self, nodes: usize, cx: &mut Cx) -> Option<String> {
-        if self.review_imports(cx) {
-            return self.differing_imports(cx);
+        if let Some(doubt) = self.review_offers(cx) {
+            return Some(doubt);
         }
         let Phase::Blank(blank) = &mut self.phase else { return None };
         let offers = blank.known.offers(&self.common, cx);
@@ -177,35 +201,55 @@ impl Server {
         self.become_member(founders, DurableState::default(), None, cx);
     }
 
+    /// Makes a member whose store has never had a leader a member of another store.
+    pub(super) fn yield_to_store(&mut self, founders: BTreeSet<DiskId>, cx: &mut Cx) {
+        let text = "the other nodes have founded a store while this node was cut off, so it joins theirs. Its own \
+                    has never had a leader";
+        log_line(cx, Level::Warn, LOG_TARGET, text);
+        self.become_blank(cx);
+        self.become_member(founders, DurableState::default(), None, cx);
+    }
+
     pub(crate) fn allow_bootstrap(&mut self) {
         self.common.is_bootstrap_allowed = true;
     }
 
-    /// Describes the imports, if the first start has stopped because they differ.
+    /// Describes why the first start has stopped, if a store might start with the wrong data.
     ///
     /// The node keeps running. If it exited, the remaining nodes might agree, or found an empty store.
-    pub(super) fn differing_imports(&self, cx: &Cx) -> Option<String> {
+    pub(super) fn doubt_about_data(&self, cx: &Cx) -> Option<String> {
         let Phase::Blank(blank) = &self.phase else { return None };
         let offers = blank.known.offers(&self.common, cx);
+        let nodes = offers.0.len();
+        let has_data = offers.0.keys().copied().any(brings_data);
         match offers.obstacle() {
             _ if blank.known.members.knows_store() => None,
             Some(Obstacle::ImportsDiffer) => Some(blank.known.describe(Obstacle::ImportsDiffer, &offers)),
-            // The missing node may have the right database, and be restarting because it was chosen.
-            _ => (offers.0.len() < blank.imports_differed_among).then(|| AWAITS_IMPORT.into()),
+            _ if nodes < blank.seen.with_differing_imports => Some(AWAITS_IMPORT.into()),
+            _ => (!has_data && nodes < blank.seen.with_data).then(|| AWAITS_DATA.into()),
         }
     }
 
-    /// Returns whether the imports differ, and logs that once.
-    fn review_imports(&mut self, cx: &Cx) -> bool {
-        let (Some(text), Phase::Blank(blank)) = (self.differing_imports(cx), &mut self.phase) else {
-            return false;
-        };
-        if blank.imports_differed_among == 0 {
-            log_line(cx, Level::Error, LOG_TARGET, text);
+    /// Remembers the present offers, and returns the doubt about them. Logs once that the imports differ.
+    fn review_offers(&mut self, cx: &Cx) -> Option<String> {
+        let Phase::Blank(blank) = &mut self.phase else { return None };
+        let offers = blank.known.offers(&self.common, cx);
+        let seen = &mut blank.seen;
+        if offers.0.keys().copied().any(brings_data) {
+            seen.with_data = seen.with_data.max(offers.0.len());
         }
-        let nodes = blank.known.members.blank(blank.known.me).len();
-        blank.imports_differed_among = blank.imports_differed_among.max(nodes);
-        true
+        if matches!(offers.obstacle(), Some(Obstacle::ImportsDiffer)) && !blank.known.members.knows_store() {
+            if seen.with_differing_imports == 0 {
+                log_line(
+                    cx,
+                    Level::Error,
+                    LOG_TARGET,
+                    blank.known.describe(Obstacle::ImportsDiffer, &offers),
+                );
+            }
+            seen.with_differing_imports = seen.with_differing_imports.max(offers.0.len());
+        }
+        self.doubt_about_data(cx)
     }
 
     /// Describes what a node without the store's data is waiting for.

@@ -50,6 +50,11 @@ impl Known {
         }
     }
 
+    /// Returns a description of a disk for log lines.
+    pub(super) fn name(&self, disk: DiskId) -> String {
+        if disk == self.me { "this node".into() } else { self.members.name(disk) }
+    }
+
     /// Returns whether a node of this kind is in the view, but has not introduced its disk yet.
     pub(super) fn awaits_hello(&self, cx: &Cx) -> bool {
         cx.view().iter().any(|member| is_peer(member, cx) && self.members.disk(member.id).is_none())

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `Closed` | `Blank` or `Member` | The journal has been opened: [`Server::on_opened`] |
 //! | `Blank` | `Member` | The node founds a store or joins one: [`Server::become_member`] |
+//! | `Member` | `Blank` | The node gives up a store that has never had a leader: [`Server::become_blank`] |
 //! | `Member` | `Closed` | The disk has failed: [`Server::on_fault`] |
 //! | `Closed` | `Closed` | Opening has failed, and is retried: [`Server::reopen_after`] |
 //! | `Blank` or `Member` | `Closed` | A restore replaces the data: [`Server::restore`] |
@@ -13,8 +14,6 @@ use super::Server;
 use super::common::Common;
 use super::context::Cx;
 use super::diverged;
-use super::epoch::Epoch;
-use super::founding::Founding;
 use super::known::Known;
 use super::leader_feed::LeaderFeed;
 use super::loading::watch_loading;
@@ -23,12 +22,12 @@ use super::member::{Member, Origin};
 use super::notes::Notes;
 use super::open::{Contents, Opened, explain, open_when_unlocked};
 use super::phase::{Blank, Closure, Fault, Phase};
-use crate::machine::clock::Clocks;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::placement::Placement;
 use crate::raft::replica::Replica;
 use crate::storage::discard::discard;
 use crate::storage::incoming::IncomingBackup;
+use crate::storage::progress::Remembered;
 use crate::storage::record::{DiskId, DurableState};
 use crate::support::logging::{log_line, warn_throttled, with_store_name};
 use crate::support::sync::lock;
@@ -102,26 +101,14 @@ impl Server {
                 return Ok(());
             }
         };
-        let blank = Blank {
-            epoch: Epoch::default(),
-            known,
-            journal,
-            remembered,
-            backup,
-            founding: Founding::Unprepared,
-            imports_differed_among: 0,
-        };
-        self.phase = Phase::Blank(Box::new(blank));
+        self.phase = Phase::Blank(Box::new(Blank::new(known, journal, remembered, backup)));
         Ok(())
     }
 
     /// Forgets what belongs to the previous disk id. The indexes of a new disk may be those of another store.
     fn start_over(&mut self, me: DiskId, notes: Option<Notes>, cx: &Cx) -> Known {
         let common = &mut self.common;
-        common.watchers.reset();
-        common.host.forget_history();
-        common.machine.forget_history();
-        common.clocks = Clocks::default();
+        common.forget_history();
         let mut known = Known::new(me, common.machine_type, notes.as_ref());
         known.members.set_placement(me, Placement::of_member(cx));
         known.log_rival(cx);
@@ -150,6 +137,19 @@ impl Server {
             }
             Err(why) => self.on_fault(Fault::Halt(why), cx),
         }
+    }
+
+    /// Drops the replica of a member, which must join another store in the same turn. The first record of that
+    /// store supersedes the journal.
+    ///
+    /// The disk keeps its id, as if it had crashed before it persisted its first store.
+    pub(super) fn become_blank(&mut self, cx: &Cx) {
+        let journal = self.phase.journal().expect("a member's disk is open").clone();
+        let mut known = self.leave_phase(cx);
+        known.rival = None;
+        self.common.forget_history();
+        let remembered = Remembered::nothing(known.me);
+        self.phase = Phase::Blank(Box::new(Blank::new(known, journal, remembered, None)));
     }
 
     fn enter_member_phase(&mut self, mut member: Member, loaded: DecodedMachine, cx: &mut Cx) {

@@ -50,6 +50,13 @@ impl Server {
             // Join only a store that has a quorum. One without may never recover, and this disk would be
             // bound to it for good.
             Phase::Blank(_) if hello.serving_index.is_some() => self.join_store(hello.founders.clone(), cx),
+            Phase::Member(member)
+                if hello.serving_index.is_some()
+                    && member.should_yield_to(&hello.founders)
+                    && !self.common.replacement.avoids(&hello.founders) =>
+            {
+                self.yield_to_store(hello.founders.clone(), cx);
+            }
             Phase::Blank(_) | Phase::Member(_) => {}
         }
         self.phase.known_mut().comparisons.on_hello(hello.disk);
@@ -117,7 +124,7 @@ impl Member {
     fn missing_votes(&self) -> Option<String> {
         let members = &self.known.members;
         let voters = self.replica.voters();
-        let is_missing = |disk: &&DiskId| **disk != self.known.me && members.node(**disk).is_none();
+        let is_missing = |disk: &&DiskId| !self.is_voter_present(**disk);
         let missing: Vec<String> = voters
             .voters
             .union(&voters.new_voters)

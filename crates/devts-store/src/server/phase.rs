@@ -2,7 +2,7 @@
 //! exists only while it lasts.
 
 use super::epoch::Epoch;
-use super::founding::Founding;
+use super::founding::{Founding, SeenOffers};
 use super::known::Known;
 use super::member::Member;
 use crate::machine::erased::MachineType;
@@ -52,8 +52,26 @@ pub(super) struct Blank {
     /// The state from which the store starts, if this node founds it.
     pub(super) backup: Option<Backup>,
     pub(super) founding: Founding,
-    /// The most blank nodes among which the databases to import have differed, or 0.
-    pub(super) imports_differed_among: usize,
+    pub(super) seen: SeenOffers,
+}
+
+impl Blank {
+    pub(super) fn new(
+        known: Known,
+        journal: SharedJournal,
+        remembered: Remembered,
+        backup: Option<Backup>,
+    ) -> Blank {
+        Blank {
+            epoch: Epoch::default(),
+            known,
+            journal,
+            remembered,
+            backup,
+            founding: Founding::Unprepared,
+            seen: SeenOffers::default(),
+        }
+    }
 }
 
 /// A backup that was found in a blank directory.

@@ -110,7 +110,7 @@ impl Server {
         };
         fixed_text
             .map(String::from)
-            .or_else(|| self.differing_imports(cx))
+            .or_else(|| self.doubt_about_data(cx))
             .or_else(|| self.common.host.problem(self.phase.replica()))
             .or_else(|| member?.why_stuck(&self.common, cx))
     }

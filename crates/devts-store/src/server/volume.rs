@@ -48,20 +48,14 @@ pub(super) struct Volume {
     is_store_full_since: Option<Duration>,
 }
 
-/// Returns the approximate size of a checkpoint of this replica.
-fn checkpoint_len(replica: &Replica) -> usize {
-    let map = replica.map();
-    map.bytes() + map.machine.state_len() + map.machine.commands_len()
-}
-
 impl Volume {
     pub(super) fn new(replica: &Replica) -> Volume {
-        Volume { checkpoint_len: checkpoint_len(replica), ..Volume::default() }
+        Volume { checkpoint_len: replica.map().stored_len(), ..Volume::default() }
     }
 
     pub(super) fn on_checkpoint_started(&mut self, replica: &Replica) {
         self.replaced_len = self.checkpoint_len + replica.bytes_since_checkpoint();
-        self.checkpoint_len = checkpoint_len(replica);
+        self.checkpoint_len = replica.map().stored_len();
     }
 
     pub(super) fn on_checkpoint_failed(&mut self, now: Duration) {
@@ -116,7 +110,7 @@ impl Member {
         let Member { volume, replica, .. } = self;
         let is_worthwhile = |budget| {
             let journal_len = volume.checkpoint_len + replica.bytes_since_checkpoint();
-            is_checkpoint_worthwhile(budget, journal_len, checkpoint_len(replica))
+            is_checkpoint_worthwhile(budget, journal_len, replica.map().stored_len())
         };
         !self.writes_checkpoint
             && volume.checkpoints_paused_until.is_none()

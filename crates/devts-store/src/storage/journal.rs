@@ -40,10 +40,7 @@ impl Records {
 
     /// Returns `state`, if it is large enough to be written as a checkpoint.
     pub(crate) fn streamed_state(&self) -> Option<&DurableState> {
-        let len = |DurableState { map, .. }: &DurableState| {
-            map.bytes() + map.machine.state_len() + map.machine.commands_len()
-        };
-        self.state.as_ref().filter(|state| len(state) >= STREAMED_LEN)
+        self.state.as_ref().filter(|state| state.map.stored_len() >= STREAMED_LEN)
     }
 
     /// Encodes everything as one commit. Fails if a file of the state cannot be read.

@@ -146,6 +146,11 @@ impl Map {
         self.bytes.iter().sum()
     }
 
+    /// Returns the approximate size of a checkpoint of the entries and the state machine.
+    pub(crate) fn stored_len(&self) -> usize {
+        self.bytes() + self.machine.state_len() + self.machine.commands_len()
+    }
+
     /// Returns the total size of the entries in one namespace.
     pub(crate) fn bytes_of(&self, namespace: Namespace) -> usize {
         self.bytes[namespace as usize]

@@ -56,6 +56,10 @@ pub(crate) struct Remembered {
 }
 
 impl Remembered {
+    pub(crate) fn nothing(me: DiskId) -> Remembered {
+        Remembered::decode(&[], me)
+    }
+
     /// Reads the file of the disk with the id `me`.
     pub(crate) fn load(disk: &dyn Disk, me: DiskId) -> Remembered {
         _ = disk.make_private(FILE); // a copy may have opened it to other users

@@ -8,7 +8,7 @@
 use super::DataError;
 use super::format;
 use super::manifest::{MANIFEST, Manifest};
-use super::names::{NEW, README, README_TITLE, RESERVE, TAIL, is_unfinished, segment_name};
+use super::names::{NEW, README, README_TITLE, RESERVE, SET_ASIDE, TAIL, is_unfinished, segment_name};
 use devts_rt::Disk;
 
 /// Checks that a directory without segments has never held a log.
@@ -44,8 +44,11 @@ fn is_unfinished_first_segment(name: &str) -> bool {
 ///
 /// Such entries do not prove that data was lost. But they may be data under another name (`log-3.gz`), data
 /// one level down (`cp -r` into an existing directory), or the lock file of a directory whose log was
-/// deleted.
+/// deleted. The files of a journal that was set aside on purpose need no warning.
 pub(super) fn leftovers(mut names: Vec<String>) -> Vec<String> {
+    if names.iter().any(|name| name == SET_ASIDE) {
+        return Vec::new();
+    }
     // File systems and deployment tools put these on empty volumes.
     names.retain(|name| !name.starts_with('.') && name != "lost+found");
     names.sort();

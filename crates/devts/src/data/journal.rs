@@ -9,7 +9,7 @@ use super::directory::{Chain, StateFile, create, end_take_over, explain, in_use,
 use super::error::emfile_as_disk_full;
 use super::format::{FRAME, Header, Identity, MAX_PAYLOAD, Owner, seal};
 use super::manifest::Manifest;
-use super::names::{LOCK, TAIL, TAKE_OVER, segment_name};
+use super::names::{LOCK, SET_ASIDE, TAIL, TAKE_OVER, segment_name};
 use super::reserve::Reserve;
 use super::{Checkpoint, DataError, first_start};
 use bytes::Bytes;
@@ -142,7 +142,7 @@ impl Journal {
             _ => DataError::io("`lock`")(error),
         })?;
         let listed = disk.list().map_err(DataError::io("the directory"))?;
-        set_aside::finish(&*disk, &listed).map_err(DataError::io(format!("`{}`", set_aside::MARKER)))?;
+        set_aside::finish(&*disk, &listed).map_err(DataError::io(format!("`{SET_ASIDE}`")))?;
         let Chain { mut found, state_file, header, last, end, unused } =
             Chain::find(&*disk, owner, new, leaves_state)?;
         let position = end.map(|end| Position { disk: header.identity.disk, segment: last, end: end as u64 });

@@ -4,6 +4,8 @@
 pub(super) const TAKE_OVER: &str = "take-over";
 /// If a file with this name exists, the directory is a copy, and no node starts with it.
 pub(super) const COPY: &str = "copy-of-another-node";
+/// The marker of a journal that is being set aside. It contains the prefix that the files get.
+pub(super) const SET_ASIDE: &str = "set-aside";
 /// The running node holds a lock on this file.
 pub(super) const LOCK: &str = "lock";
 /// Explains the directory to operators.

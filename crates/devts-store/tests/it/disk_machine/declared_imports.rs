@@ -2,13 +2,14 @@
 
 use super::backups::backups;
 use super::ledger::{self, Ledger};
-use super::{Instance, directory, power_cycle};
+use super::{Instance, SYNC_BYTES, directory, power_cycle};
 use crate::hosts::{SECOND, with_hosts};
 use crate::logs;
 use bytes::Bytes;
 use devts::Result;
-use devts::sim::Machine;
-use futures_util::future::try_join_all;
+use devts::sim::{Fault, Machine, World};
+use futures_util::future::{Either, select, try_join_all};
+use std::pin::pin;
 
 const CURRENT: &[&str] = &["tea", "coffee"];
 const OUTDATED: &[&str] = &["an outdated database that is larger"];
@@ -73,7 +74,51 @@ fn imports_that_differ_stop_the_first_start_until_one_is_chosen() {
         world.sleep(20 * SECOND).await;
         nodes[0].assert_cannot_serve("one of their instances is missing");
         nodes[2] = start(&host, without_bootstrap(declared(OUTDATED))).await?;
+        assert_eq!(logs::lines("starting without data"), [""; 0]);
         assert_all_read(&nodes, CURRENT).await
+    });
+}
+
+/// Starts four nodes for three voters, and cuts off the founder for a minute, before it has told the others.
+async fn cut_off_founder(world: &World, hosts: &[Machine], starts: [Start; 4]) -> Result<Vec<Instance>> {
+    hosts.iter().for_each(|host| host.disk().set_speed(Some(SYNC_BYTES * 50)));
+    let nodes = start_all(hosts, &starts).await?;
+    while logs::count("bootstrapping a new store") == 0 {
+        world.sleep(SECOND / 1000).await;
+    }
+    for (node, host) in nodes.iter().zip(hosts) {
+        if let Either::Left((Ok(_), _)) = select(pin!(node.store.id()), world.sleep(SECOND / 1000)).await {
+            world.apply(&Fault::isolate(host.id(), hosts.len()))?;
+        }
+    }
+    world.sleep(60 * SECOND).await;
+    world.apply(&Fault::Heal)?;
+    world.sleep(90 * SECOND).await;
+    Ok(nodes)
+}
+
+#[test]
+fn founder_that_was_cut_off_joins_the_store_that_the_others_have_founded() {
+    for entries in [NEW, CURRENT] {
+        with_hosts(8, async |world, hosts| {
+            let nodes = cut_off_founder(world, hosts, [declared(entries); 4]).await?;
+            assert_eq!(logs::count("bootstrapping a new store"), 2);
+            assert_all_read(&nodes, entries).await?;
+            let hosts = Vec::from_iter(hosts[..4].iter().map(|host| power_cycle(world, host)));
+            assert_all_read(&Instance::start_all(&hosts).await?, entries).await?;
+            assert_eq!(logs::lines("holds less than"), [""; 0]);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn spare_founds_no_empty_store_while_the_only_import_is_cut_off() {
+    with_hosts(9, async |world, hosts| {
+        let starts = [declared(CURRENT), declared(NEW), declared(NEW), declared(NEW)];
+        assert_all_read(&cut_off_founder(world, hosts, starts).await?, CURRENT).await?;
+        assert!(logs::count("a database to import is missing") > 0);
+        Ok(())
     });
 }
 

@@ -5,12 +5,9 @@
 
 use crate::data::directory::create;
 use crate::data::manifest::MANIFEST;
-use crate::data::names::{README, README_TITLE, RESERVE, TAIL, is_unfinished, number};
+use crate::data::names::{README, README_TITLE, RESERVE, SET_ASIDE, TAIL, is_unfinished, number};
 use devts_rt::Disk;
 use std::io;
-
-/// The marker. It contains the prefix that the files get.
-pub(super) const MARKER: &str = "set-aside";
 
 /// The prefix for a journal that has never had a record. Its files are removed, so that the newest files
 /// which were set aside are always ones with data.
@@ -18,16 +15,16 @@ const UNUSED: &str = "replaced-unused-";
 
 pub(super) fn request(disk: &dyn Disk, disk_id: u64, is_used: bool) -> io::Result<()> {
     let prefix = if is_used { format!("replaced-{disk_id:016x}-") } else { UNUSED.into() };
-    create(disk, MARKER, prefix.as_bytes()).map(drop)
+    create(disk, SET_ASIDE, prefix.as_bytes()).map(drop)
 }
 
 /// Performs the renames if the marker exists. The caller must have listed the `names` of all files while it
 /// held the directory lock, because an overlooked marker would set a later journal aside.
 pub(super) fn finish(disk: &dyn Disk, names: &[String]) -> io::Result<()> {
-    if !names.iter().any(|name| name == MARKER) {
+    if !names.iter().any(|name| name == SET_ASIDE) {
         return Ok(());
     }
-    let prefix = String::from_utf8_lossy(&disk.read(MARKER)?).into_owned();
+    let prefix = String::from_utf8_lossy(&disk.read(SET_ASIDE)?).into_owned();
     for name in names {
         let is_our_readme = name == README && disk.read(name)?.starts_with(README_TITLE.as_bytes());
         let is_of_journal = number(name).is_some() || name == MANIFEST || name == TAIL;
@@ -38,7 +35,7 @@ pub(super) fn finish(disk: &dyn Disk, names: &[String]) -> io::Result<()> {
         }
     }
     disk.sync()?;
-    disk.remove(MARKER)?;
+    disk.remove(SET_ASIDE)?;
     // A marker that returned after a power loss would set the next journal aside too.
     disk.sync()
 }
