@@ -18,9 +18,25 @@ const MIN_TIME: u64 = 3;
 /// outweighs five days between the starts of two nodes.
 const AGE_PER_DOUBLING: u64 = 365 * DAY;
 
-/// Returns whether the disk got its id with a backup or a declared import.
-pub(crate) fn brings_data(disk: DiskId) -> bool {
-    disk >> 32 < MIN_TIME
+/// What a blank disk brings to a first start, in the order of precedence.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum InitialData {
+    /// Nothing, or files that their machine does not declare as an import.
+    #[default]
+    Undeclared,
+    Import,
+    Backup,
+}
+
+impl InitialData {
+    /// Returns the best that any of these disks brings.
+    pub(crate) fn of<'a>(disks: impl IntoIterator<Item = &'a DiskId>) -> InitialData {
+        match disks.into_iter().min().map(|disk| disk >> 32) {
+            Some(0) => InitialData::Backup,
+            Some(PERMITTED_IMPORT | FORBIDDEN_IMPORT) => InitialData::Import,
+            _ => InitialData::Undeclared,
+        }
+    }
 }
 
 /// The id that a disk gets if it is new.

@@ -4,7 +4,7 @@
 //! the disks that have data. [`initial_state`](super::initial_state) can still keep it from founding the
 //! store.
 
-use super::disk_id::brings_data;
+use super::disk_id::InitialData;
 use crate::raft::voters::quorum_of;
 use crate::storage::backup::MAX_DISK_ID;
 use crate::storage::record::DiskId;
@@ -62,16 +62,16 @@ pub(crate) fn recovery_yields_to(founders: &BTreeSet<DiskId>, lost: &BTreeSet<Di
 /// `defectors` are the disks that belong to the latter.
 ///
 /// A founder can be cut off before its first voters hear of the store, and they may then found another one
-/// with the spares. Without them, the first store can never elect a leader, so it holds nothing but its initial
-/// state. That may be the only backup or import, which does not yield to a store that has started empty.
+/// with the spares. Without them, the first store can never elect a leader, so it holds nothing but its
+/// initial state. That may be the only backup or import, which does not yield to a store that has started
+/// with less.
 pub(crate) fn new_store_yields_to(
     founders: &BTreeSet<DiskId>,
     others: &BTreeSet<DiskId>,
     defectors: &BTreeSet<DiskId>,
 ) -> bool {
-    let has_data = |founders: &BTreeSet<DiskId>| founders.first().copied().is_some_and(brings_data);
     let can_elect = founders.difference(defectors).count() >= quorum_of(founders.len());
-    !can_elect && (has_data(others) || !has_data(founders))
+    !can_elect && InitialData::of(others) >= InitialData::of(founders)
 }
 
 #[cfg(test)]
@@ -132,7 +132,7 @@ mod tests {
         let both = [EMPTY + 1, EMPTY + 2];
         assert!(yields(EMPTY, EMPTY + 1, &both) && yields(EMPTY, 2, &both) && yields(1, 2, &both));
         assert!(!yields(EMPTY, EMPTY + 1, &[EMPTY + 1, EMPTY + 3]));
-        assert!(!yields(1, EMPTY + 1, &both));
+        assert!(!yields(1, EMPTY + 1, &both) && !yields(1, 1 << 32, &both));
     }
 
     #[test]

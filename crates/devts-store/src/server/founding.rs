@@ -9,7 +9,7 @@ use super::known::Known;
 use super::member::Member;
 use super::phase::{Backup, Blank, Fault, Phase};
 use crate::raft::placement::{InitialFiles, Placement};
-use crate::rules::disk_id::brings_data;
+use crate::rules::disk_id::InitialData;
 use crate::rules::founding::{Census, new_store_yields_to};
 use crate::rules::initial_state::{Obstacle, Offers};
 use crate::storage::journal::JournalState;
@@ -28,15 +28,14 @@ const FORBIDDEN: &str = "no instance has the store's data, and an empty store is
 const AWAITS_IMPORT: &str = "the databases to import differ, and one of their instances is missing. Start it, or \
     restart all instances to found the store without it";
 const AWAITS_DATA: &str = "the instance that has a backup or a database to import is missing. Start it, or \
-    restart all instances to found an empty store";
+    restart all instances to found the store without its data";
 
-/// What a blank disk has seen of the data that the blank nodes bring. Each field has the most nodes among which
-/// that was so, or 0.
-///
-/// While fewer nodes are present, the missing one may have the right data, and be restarting or cut off.
+/// What a blank disk has seen of the data that the blank nodes bring. A node that is missing later may have
+/// the right data, and be restarting or cut off.
 #[derive(Debug, Default)]
 pub(super) struct SeenOffers {
-    with_data: usize,
+    best: InitialData,
+    /// The most nodes among which the databases to import have differed, or 0.
     with_differing_imports: usize,
 }
 
@@ -221,12 +220,11 @@ impl Server {
         let Phase::Blank(blank) = &self.phase else { return None };
         let offers = blank.known.offers(&self.common, cx);
         let nodes = offers.0.len();
-        let has_data = offers.0.keys().copied().any(brings_data);
         match offers.obstacle() {
             _ if blank.known.members.knows_store() => None,
             Some(Obstacle::ImportsDiffer) => Some(blank.known.describe(Obstacle::ImportsDiffer, &offers)),
             _ if nodes < blank.seen.with_differing_imports => Some(AWAITS_IMPORT.into()),
-            _ => (!has_data && nodes < blank.seen.with_data).then(|| AWAITS_DATA.into()),
+            _ => (InitialData::of(offers.0.keys()) < blank.seen.best).then(|| AWAITS_DATA.into()),
         }
     }
 
@@ -235,9 +233,7 @@ impl Server {
         let Phase::Blank(blank) = &mut self.phase else { return None };
         let offers = blank.known.offers(&self.common, cx);
         let seen = &mut blank.seen;
-        if offers.0.keys().copied().any(brings_data) {
-            seen.with_data = seen.with_data.max(offers.0.len());
-        }
+        seen.best = seen.best.max(InitialData::of(offers.0.keys()));
         if matches!(offers.obstacle(), Some(Obstacle::ImportsDiffer)) && !blank.known.members.knows_store() {
             if seen.with_differing_imports == 0 {
                 log_line(
