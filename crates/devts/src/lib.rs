@@ -340,6 +340,7 @@ pub mod __private {
     pub use crate::api::precompiled::{AnyContext, Precompiled, UntypedContext};
     pub use crate::api::returned::{Fallible, Other, Returned};
     pub use crate::diagnostics::stats::histogram::Histogram;
+    pub use crate::queues::overload::{Overload, Waiting};
     pub use crate::sync::erased::ErasedFuture;
     pub use serde::{Serialize, de::DeserializeOwned};
 

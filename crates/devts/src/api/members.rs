@@ -5,6 +5,7 @@ use crate::members::info::{InfoError, encode_info};
 use crate::members::member::Member;
 use crate::members::views::{Membership, View};
 use crate::queues::command::Command;
+use crate::sync::lock;
 use serde::Serialize;
 use std::net::SocketAddr;
 use std::panic::Location;
@@ -29,8 +30,8 @@ impl Cluster {
     ///
     /// Each call site rotates through each set of matching members independently of all other calls.
     ///
-    /// Members that are still joining, members that are stopping, and [guests](Member::is_guest) are skipped,
-    /// unless no other member matches.
+    /// Members that are still joining, are stopping or hang in a turn, and [guests](Member::is_guest) are
+    /// skipped, unless no other member matches.
     ///
     /// ```
     /// # struct Quiet;
@@ -50,7 +51,10 @@ impl Cluster {
         let now = self.now();
         let is_available = |member: &&Member| match member.id == core.node {
             // This node's own entry in the view lags behind its `join` and `stop`.
-            true => core.joining.has_joined.load(Relaxed) && !core.is_stopping() && !member.is_guest(),
+            true => {
+                let is_running = core.joining.has_joined.load(Relaxed) && !core.is_stopping();
+                is_running && !member.is_guest() && lock(&core.hang).is_none()
+            }
             false => core.picks.is_available(member, now),
         };
         let (available, unavailable): (Vec<&Member>, Vec<&Member>) =

@@ -71,7 +71,8 @@ pub enum RequestError {
         /// The event's wire name.
         name: &'static str,
     },
-    /// The peer has too many pending requests from this node, or is stopping. The handler did not run.
+    /// The peer is overloaded, has too many pending requests from this node, or is stopping. The handler did
+    /// not run.
     Busy {
         /// The receiver.
         to: NodeId,
@@ -240,7 +241,10 @@ impl fmt::Display for RequestError {
                 )
             }
             RequestError::Busy { to } => {
-                write!(f, "node {to} has too many requests from this node, or is stopping: retry later")
+                write!(
+                    f,
+                    "node {to} is overloaded, has too many requests from this node, or is stopping: retry later"
+                )
             }
             RequestError::Deadlock { to, name } => write!(
                 f,

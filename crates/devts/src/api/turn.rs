@@ -37,6 +37,8 @@ pub(crate) struct Turn {
     pub(crate) reply: (RoundTripFn, Check),
     /// Further calls of the same type, which this turn may handle as a batch.
     pub(crate) calls: VecDeque<PeerCall>,
+    /// Whether an overload refuses requests of this type.
+    pub(crate) may_refuse: bool,
     /// Caches a failed subscriber lookup: the number of subscribed event types at the time when this type was
     /// found to have no subscriber. If that number has changed since, the type may have gained a subscriber.
     pub(crate) unfollowed: usize,
@@ -69,6 +71,7 @@ impl Turn {
             replier: None,
             reply: UNTYPED,
             calls: VecDeque::new(),
+            may_refuse: false,
             unfollowed: 0,
             deferred: None,
             opened: None,
@@ -83,13 +86,19 @@ impl Turn {
         self.replier.iter_mut().for_each(|replier| replier.read = reply);
     }
 
-    /// Makes `call` the current call. If its deadline has passed, responds with an error instead and returns
-    /// `false`.
+    /// Makes `call` the current call. If its deadline has passed or the node is overloaded, responds with an
+    /// error instead and returns `false`.
     pub(crate) fn begin_call(&mut self, core: &Arc<Core>, call: PeerCall) -> bool {
         let PeerCall { request, body, .. } = call;
-        if let Some((request, deadline)) = request {
-            let mut replier = Replier::to_peer(core.clone(), self.codec, (self.from, request), deadline);
-            if Instant::from_origin(self.began) >= deadline {
+        if let Some((request, times)) = request {
+            let mut replier =
+                Replier::to_peer(core.clone(), self.codec, (self.from, request), times.deadline);
+            let now = Instant::from_origin(self.began);
+            if self.may_refuse && core.must_refuse(times, now) {
+                replier.refuse(Outcome::Busy, "");
+                return false;
+            }
+            if now >= times.deadline {
                 core.counted().expired += 1;
                 replier.refuse(Outcome::Remote, "the request's deadline passed before its handler could run");
                 return false;

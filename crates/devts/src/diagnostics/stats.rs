@@ -165,6 +165,8 @@ pub struct NodeCounters {
     pub untrusted: u64,
     /// Handlers, hooks and closures that were logged as slow.
     pub slow_turns: u64,
+    /// Requests that were refused with `Busy` because the handlers were overloaded.
+    pub overloaded: u64,
 }
 
 impl NodeCounters {
@@ -185,7 +187,7 @@ impl NodeCounters {
                 events_missed events_evicted calls_sent calls_delivered calls_undeliverable requests_busy channels_refused replies_ignored
                 states_refused deadlocks slow pipes pipes_broken frames_relayed bytes_relayed frames_dropped reports_told reports_heard
                 suspected refuted failed rejoined digests_differed;
-            self => undecodable unknown missed panicked expired connections_refused channels_full dials dials_failed untrusted slow_turns;
+            self => undecodable unknown missed panicked expired connections_refused channels_full dials dials_failed untrusted slow_turns overloaded;
         };
         all.push(("turns_failed", self.failed)); // the engine's `failed` counts members
         all

@@ -248,7 +248,7 @@ impl Dispatch {
                 self.open((from, ty), body, endpoint).await;
                 self.consumed(from.node, 0, cost);
             }
-            Item::OwnCall { ty, body, reply } => self.own_call(ty, body, reply).await,
+            Item::OwnCall { ty, body, request } => self.own_call(ty, body, request).await,
             Item::Peer(event) => {
                 self.peer(event).await;
                 self.try_fill_gaps();

@@ -13,7 +13,7 @@ use crate::message::rejected::Rejected;
 use crate::node_core::turn::{Guarded, TurnMarker};
 use crate::queues::command::{Command, Replied};
 use crate::queues::endpoint::Endpoint;
-use crate::queues::mailbox::{Item, PeerCall};
+use crate::queues::mailbox::{Item, PeerCall, RequestTimes};
 use crate::queues::outbox::HandledOwn;
 use crate::queues::subscribers::Delivery;
 use crate::sync::oneshot::Sender;
@@ -21,7 +21,7 @@ use bytes::Bytes;
 use devts_codec::encode::Codec;
 use devts_proto::claim::{TypeEntry, event_at};
 use devts_proto::engine::{ChannelEnd, Outcome};
-use devts_proto::{Life, NodeId};
+use devts_proto::{Instant, Life, NodeId};
 use log::Level;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -153,10 +153,12 @@ impl Dispatch {
         let sum = first.cost + cost(&more);
         let until = self.last_yield + YIELD_AFTER;
         let target = self.targets.get(Some(from), ty);
-        let (codec, unfollowed) =
-            target.map_or((Codec::Postcard, 0), |target| (target.codec, target.unfollowed));
+        let (codec, unfollowed, may_refuse) = target.map_or((Codec::Postcard, 0, false), |target| {
+            (target.codec, target.unfollowed, target.may_refuse)
+        });
         let turn = self.node.turn();
-        *turn = Turn { until, codec, unfollowed, began: self.now, calls: more, ..Turn::new(from) };
+        *turn =
+            Turn { until, codec, unfollowed, may_refuse, began: self.now, calls: more, ..Turn::new(from) };
         if turn.begin_call(&self.core, first) || turn.next_call(&self.core) {
             self.run_turn(Some(from), ty).await;
         }
@@ -181,21 +183,30 @@ impl Dispatch {
         }
     }
 
-    pub(super) async fn own_call(&mut self, ty: u16, body: Bytes, reply: Option<Sender<Replied>>) {
+    pub(super) async fn own_call(
+        &mut self,
+        ty: u16,
+        body: Bytes,
+        request: Option<(Sender<Replied>, RequestTimes)>,
+    ) {
         let len = body.len();
+        let target = self.targets.get(None, ty);
+        let (codec, may_refuse) =
+            target.map_or((Codec::Postcard, false), |target| (target.codec, target.may_refuse));
+        let now = Instant::from_origin(self.now);
+        let (reply, times) = request.unzip();
+        let is_refused = may_refuse && times.is_some_and(|times| self.core.must_refuse(times, now));
         if !reply.as_ref().is_some_and(Sender::is_closed) {
-            *self.node.turn() = Turn::new(self.life_of(None));
-            let codec = self.codec(None, ty);
-            self.node.turn().replier = reply.map(|tx| Replier::to_own(self.core.clone(), codec, tx));
-            self.node.turn().reader = EventReader::single(body);
-            self.run_turn(None, ty).await;
+            match reply.map(|tx| Replier::to_own(self.core.clone(), codec, tx)) {
+                Some(replier) if is_refused => replier.refuse(Outcome::Busy, ""),
+                replier => {
+                    *self.node.turn() = Turn { replier, ..Turn::new(self.life_of(None)) };
+                    self.node.turn().reader = EventReader::single(body);
+                    self.run_turn(None, ty).await;
+                }
+            }
         }
         self.release_own(HandledOwn::Call(len));
-    }
-
-    /// Returns the codec that `origin` uses for this event type and its replies.
-    fn codec(&mut self, origin: Option<Life>, ty: u16) -> Codec {
-        self.targets.get(origin, ty).map_or(Codec::Postcard, |target| target.codec)
     }
 
     /// Runs the handler for type `ty` on the next unread events of the current batch.

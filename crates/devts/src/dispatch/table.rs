@@ -27,6 +27,9 @@ pub(crate) struct Target {
     pub(crate) codec: Codec,
     /// The index of the handler.
     pub(crate) handler: Option<usize>,
+    /// Whether an overload refuses its requests. Background traffic is exempt, because a cluster needs its
+    /// elections and its status most at such a time.
+    pub(crate) may_refuse: bool,
     /// Set if dispatch serves this type by itself. A handler takes precedence.
     pub(super) built_in: Option<BuiltIn>,
     /// Whether the `rejected` hook was called for this type.
@@ -223,7 +226,9 @@ fn resolve(handlers: &[Handler], ty: TypeEntry, fingerprint: Fingerprint) -> (Ta
     let codec = codec_from_id(ty.codec).unwrap_or(Codec::Postcard);
     let built_in = BuiltIn::of(&ty);
     let reported = conflict.is_some();
-    (Target { ty, fingerprint, codec, handler, built_in, reported, unfollowed: 0 }, conflict)
+    let may_refuse =
+        handler.is_some_and(|index| handlers[index].typed.is_none_or(|typed| !typed.is_background));
+    (Target { ty, fingerprint, codec, handler, may_refuse, built_in, reported, unfollowed: 0 }, conflict)
 }
 
 #[cfg(test)]

@@ -110,8 +110,8 @@ impl Driver {
                 self.own_info_changed();
             }
             Command::SetAvailable(_) if self.stopping.is_some() => {}
-            Command::SetAvailable(true) => Announcement::Availability(Availability::Available).send(engine),
-            Command::SetAvailable(false) => Announcement::Availability(Availability::Starting).send(engine),
+            Command::SetAvailable(true) => self.announce_availability(Availability::Available),
+            Command::SetAvailable(false) => self.announce_availability(Availability::Starting),
             Command::RequestSnapshot { donor, request_id, vector, merge } => {
                 engine.ask_state(donor, request_id, vector, merge)
             }
@@ -150,7 +150,7 @@ impl Driver {
         // Only requests are refused for now. A node that uses Raft needs further sends from its peers to
         // complete the requests that it has accepted.
         self.engine.refuse_requests();
-        Announcement::Availability(Availability::Stopping).send(&mut self.engine);
+        self.announce_availability(Availability::Stopping);
         self.end_all();
         self.items.push_back(Item::Stopping);
     }

@@ -45,7 +45,10 @@ const COUNTERS: Table<NodeCounters, u64> = &[
         all.engine.calls_undeliverable
     }),
     ("devts_requests_busy_total", "requests that this node answered with `Busy`", |all| {
-        all.engine.requests_busy
+        all.engine.requests_busy + all.overloaded
+    }),
+    ("devts_requests_overloaded_total", "requests that this node refused because it was overloaded", |all| {
+        all.overloaded
     }),
     ("devts_requests_expired_total", "requests whose timeout passed before their turn came", |all| {
         all.expired

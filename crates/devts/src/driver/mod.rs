@@ -35,7 +35,9 @@ mod statuses;
 mod streams;
 mod untrusted;
 mod usage;
+mod watchdog;
 
+use crate::members::announcement::Availability;
 use crate::members::member::PeerEvent;
 use crate::node_core::{Cause, Core};
 use crate::queues::batch;
@@ -74,6 +76,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use untrusted::Untrusted;
+use watchdog::Watchdog;
 
 /// The number of rounds after which the driver yields to other tasks.
 const ROUNDS: usize = 16;
@@ -139,6 +142,8 @@ pub(crate) struct Driver {
     startup_wait: Option<StartupWait>,
     stopping: Option<Stopping>,
     watchdog: Watchdog,
+    /// What this node announces, unless a turn hangs.
+    availability: Availability,
     isolation: Isolation,
     reunion: Reunion,
     remnants: Remnants,
@@ -187,15 +192,6 @@ impl Stopping {
             _ => self.deadline,
         }
     }
-}
-
-/// Detects slow handlers.
-#[derive(Default)]
-struct Watchdog {
-    /// The id of the handler execution that was in progress at the last check.
-    turn: Option<u64>,
-    since: Instant,
-    warned: bool,
 }
 
 impl Driver {
@@ -248,6 +244,7 @@ impl Driver {
             startup_wait: None,
             stopping: None,
             watchdog: Watchdog::default(),
+            availability: Availability::Available,
             isolation: Isolation::default(),
             reunion: Reunion::default(),
             remnants: Remnants::default(),
@@ -323,24 +320,6 @@ impl Driver {
         self.note_ended(now);
         self.report_usage();
         self.core.log_repeated();
-    }
-
-    /// Logs a warning, once per execution, if a handler, hook or closure has been running for too long.
-    fn watch_turn(&mut self, now: Instant) {
-        let Some((turn, name)) = self.core.turn_counter.read() else {
-            self.watchdog.turn = None;
-            return;
-        };
-        if self.watchdog.turn != Some(turn) {
-            self.watchdog = Watchdog { turn: Some(turn), since: now, warned: false };
-        } else if now.since(self.watchdog.since) >= WATCHDOG_INTERVAL && !self.watchdog.warned {
-            self.watchdog.warned = true;
-            self.core.turn_counter.warn();
-            self.core.counted().slow_turns += 1;
-            let long = now.since(self.watchdog.since);
-            let text = format!("slow turn: `{name}` has run for {long:.1?} or more");
-            self.core.log_problem(Level::Warn, "devts::node", &format!("slow {name}"), text);
-        }
     }
 
     /// Tells the journal how long ago each departed process left. Their events are retained for a limited

@@ -10,7 +10,7 @@ use crate::message::rejected::Rejected;
 use crate::node_core::Cause;
 use crate::node_core::join_error::JoinError;
 use crate::queues::endpoint::Endpoint;
-use crate::queues::mailbox::{Item, PeerCall};
+use crate::queues::mailbox::{Item, PeerCall, RequestTimes};
 use crate::queues::skipped::Skip;
 use crate::sync::lock;
 use crate::text::one_line;
@@ -121,7 +121,7 @@ impl Driver {
             Output::Ended { origin } => self.last_events_arrived(origin),
             Output::Call { from, call, cost } => {
                 if !self.answer_query(now, from, &call, cost) {
-                    self.call(from, call, cost);
+                    self.call(now, from, call, cost);
                 }
             }
             Output::Reply { from, request, result } => self.calls.replied(from, request, result),
@@ -356,10 +356,12 @@ impl Driver {
 
     // ---- Calls ----
 
-    fn call(&mut self, from: Life, call: Call, cost: usize) {
+    fn call(&mut self, now: Instant, from: Life, call: Call, cost: usize) {
         let (ty, request, body) = match call {
             Call::Send { ty, body } => (ty, None, body),
-            Call::Request { request, ty, body, deadline } => (ty, Some((request, deadline)), body),
+            Call::Request { request, ty, body, deadline } => {
+                (ty, Some((request, RequestTimes { arrived: now, deadline })), body)
+            }
             Call::Open { channel, ty, body } => {
                 let endpoint = Arc::new(Endpoint::new(from, Some(channel)));
                 self.calls.add_channel(endpoint.clone(), channel, VecDeque::new());

@@ -59,6 +59,9 @@ pub(crate) enum Availability {
     Starting,
     Available,
     Stopping,
+    /// A turn has hung for about this many seconds. Peers read it as `Starting`, and the number only makes
+    /// each repetition a change.
+    Hung(u32),
 }
 
 impl Announcement {
@@ -83,6 +86,7 @@ impl Announcement {
             Self::Availability(Availability::Starting) => (UNAVAILABLE, STARTING.into()),
             Self::Availability(Availability::Available) => (UNAVAILABLE, String::new()),
             Self::Availability(Availability::Stopping) => (UNAVAILABLE, STOPPING.into()),
+            Self::Availability(Availability::Hung(seconds)) => (UNAVAILABLE, format!("hangs {seconds}")),
             Self::Status { key, value } => return (key, value),
             Self::MessageSchemas { kind, schemas } => return (kind, schemas),
         };
@@ -129,7 +133,7 @@ impl Announcement {
 #[cfg(test)]
 mod tests {
     use super::Announcement::{self, *};
-    use super::Availability::{Available, Starting, Stopping};
+    use super::Availability::{Available, Hung, Starting, Stopping};
     use std::time::Duration;
 
     fn decode(key: &str, text: &str) -> Option<Announcement> {
@@ -163,6 +167,8 @@ mod tests {
     fn unknown_texts_are_read_as_in_0_1_2() {
         assert_eq!(decode("state gaps", "many"), None);
         assert_eq!(decode("unavailable", "busy"), Some(Availability(Starting)));
+        let (key, text) = Availability(Hung(60)).encode();
+        assert_eq!(decode(&key, &text), Some(Availability(Starting)));
         assert_eq!(decode("encoding state", "half"), Some(EncodingSnapshot(Some(Duration::ZERO))));
     }
 }

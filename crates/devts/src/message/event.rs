@@ -67,7 +67,8 @@ pub trait Event: Serialize + DeserializeOwned + Send + 'static {
     ///
     /// Outside of a trace, the [spans](crate::traces) of its requests and handlers have the level `DEBUG`
     /// instead of `INFO`, so that an idle cluster exports none. If the event misses a member that is leaving
-    /// gracefully, that is also logged only at `DEBUG`. Delivery and the wire format are not affected.
+    /// gracefully, that is also logged only at `DEBUG`. An overloaded node does not refuse its requests
+    /// early. The wire format is not affected.
     const BACKGROUND: bool = false;
     /// The type of the reply when this event is used as a request. Defaults to `()`; set it with
     /// `#[event(.., reply = Type)]`.

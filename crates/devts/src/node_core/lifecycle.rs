@@ -109,7 +109,9 @@ impl Core {
         if self.is_disk_full() {
             return Some(NotReadyReason::cannot_serve("its disk is full"));
         }
-        lock(&self.not_ready_reason).clone()
+        let marked = lock(&self.not_ready_reason).clone();
+        let hang = lock(&self.hang).clone();
+        hang.into_iter().chain(marked).min_by_key(|objection| objection.can_serve)
     }
 
     /// Returns whether all of the node's tasks have exited.

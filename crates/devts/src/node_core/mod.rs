@@ -15,6 +15,7 @@ pub(crate) mod lookups;
 mod metrics;
 pub(crate) mod outcomes;
 pub(crate) mod outgoing;
+mod overload;
 pub(crate) mod rounds;
 pub(crate) mod seed_fault;
 pub(crate) mod stop_deadline;
@@ -51,6 +52,7 @@ use crate::queues::command::Command;
 use crate::queues::mailbox::Mailbox;
 use crate::queues::messages::MessageSchemas;
 use crate::queues::outbox::{Bounds, Gate, Outbox};
+use crate::queues::overload::Overload;
 use crate::queues::report::Report;
 use crate::queues::subscribers::Subscribers;
 use crate::sync::latch::Latch;
@@ -80,6 +82,8 @@ pub(crate) struct Core {
     pub(crate) joining: JoinState,
     /// Set by `Cluster::mark_not_ready` and `Cluster::mark_degraded`.
     pub(crate) not_ready_reason: Mutex<Option<NotReadyReason>>,
+    /// Set by the driver's watchdog while a turn does not return.
+    pub(crate) hang: Mutex<Option<NotReadyReason>>,
     /// The values of `toolkit::extension`.
     pub(crate) extensions: Mutex<SortedMap<TypeId, Arc<dyn Any + Send + Sync>>>,
     pub(crate) kind: String,
@@ -121,6 +125,7 @@ pub(crate) struct Core {
     pub(crate) monitor: Arc<dyn Observer>,
     pub(crate) metrics: Metrics,
     outbox: Mutex<Outbox>,
+    overload: Mutex<Overload>,
     reports: Mutex<Vec<Report>>,
     lifecycle: Mutex<Lifecycle>,
     /// Whether `lifecycle` is past its running stage. Every shared read checks this, so it takes no lock.
@@ -193,6 +198,7 @@ impl Core {
             addresses: parts.addresses,
             joining: parts.joining,
             not_ready_reason: Mutex::new(None),
+            hang: Mutex::new(None),
             extensions: Mutex::default(),
             kind: parts.kind,
             origins: parts.origins,
@@ -224,6 +230,7 @@ impl Core {
             monitor: parts.monitor,
             metrics: Metrics::new(),
             outbox: Mutex::new(Outbox::new(bounds)),
+            overload: Mutex::default(),
             reports: Mutex::default(),
             lifecycle: Mutex::default(),
             is_stopping: AtomicBool::new(false),

@@ -7,14 +7,14 @@ use crate::message::applied::Emitted;
 use crate::message::definitions::{self, EventType};
 use crate::message::event::Event;
 use crate::queues::command::CallKind;
-use crate::queues::mailbox::Item;
+use crate::queues::mailbox::{Item, RequestTimes};
 use crate::queues::outbox::{Caller, Outbox, Refused};
 use crate::traces::{self, TRACEPARENT, TraceContext};
 use bytes::Bytes;
 use devts_codec::encode::{Codec, CodecError, Encode, has_field_names};
 use devts_codec::schema::{self, AnyValue, Check, ValueToSend};
-use devts_proto::NodeId;
 use devts_proto::claim::TypeEntry;
+use devts_proto::{Instant, NodeId};
 use std::any::TypeId;
 use std::sync::MutexGuard;
 
@@ -318,18 +318,21 @@ impl Core {
         let (mut outbox, ty, event) = self.outbox_for(event)?;
         self.queue_context(context, &mut outbox, |outbox, ty, body| {
             let body = Bytes::from(outbox.call_self(body, false, caller.reborrow())?);
-            self.mailbox.push(Item::OwnCall { ty, body, reply: None });
+            self.mailbox.push(Item::OwnCall { ty, body, request: None });
             Ok(())
         })?;
         let is_request = matches!(kind, Some(CallKind::Request(_)));
         let body = Bytes::from(outbox.call_self(&event, is_request, caller)?);
-        let (reply, receipt) = match kind.take() {
-            Some(CallKind::Request(request)) => (Some(request.tx), None),
+        let (request, receipt) = match kind.take() {
+            Some(CallKind::Request(request)) => {
+                let arrived = Instant::from_origin(self.runtime.now());
+                (Some((request.tx, RequestTimes { arrived, deadline: request.deadline })), None)
+            }
             Some(CallKind::Send(receipt)) => (None, receipt),
             // Opening a channel to this node itself is rejected before it gets here.
             Some(CallKind::Open(_)) | None => (None, None),
         };
-        if self.mailbox.push(Item::OwnCall { ty, body, reply }) {
+        if self.mailbox.push(Item::OwnCall { ty, body, request }) {
             receipt.into_iter().for_each(|receipt| receipt.send(Ok(())));
         }
         Ok(())

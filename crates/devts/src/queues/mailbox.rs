@@ -27,11 +27,18 @@ use std::task::Poll;
 /// items have to wait until the whole batch has been handled.
 const MAX_OWN: usize = 4 << 10;
 
+/// When a request has arrived at this node, and when it times out.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RequestTimes {
+    pub(crate) arrived: Instant,
+    pub(crate) deadline: Instant,
+}
+
 /// A send or request from a peer.
 #[derive(Debug)]
 pub(crate) struct PeerCall {
-    /// The id and deadline, if this is a request.
-    pub(crate) request: Option<(RequestId, Instant)>,
+    /// `None` for a send.
+    pub(crate) request: Option<(RequestId, RequestTimes)>,
     pub(crate) body: Bytes,
     /// The flow control credit to return to the peer once the call has been handled, in bytes.
     pub(crate) cost: usize,
@@ -94,7 +101,7 @@ pub(crate) enum Item {
     /// A call from a peer that opens a channel.
     Open { from: Life, ty: u16, body: Bytes, endpoint: Arc<Endpoint>, cost: usize },
     /// A send or request from this node to itself.
-    OwnCall { ty: u16, body: Bytes, reply: Option<Sender<Replied>> },
+    OwnCall { ty: u16, body: Bytes, request: Option<(Sender<Replied>, RequestTimes)> },
     /// A membership change or other notification for the `peer` hook.
     Peer(PeerEvent),
     /// A notification for the `rejected` hook.
@@ -165,6 +172,16 @@ impl Item {
     /// Returns whether the item is a closure or a self-addressed message. These keep their relative order.
     pub(crate) fn is_own(&self) -> bool {
         matches!(self, Item::OwnEvents { .. } | Item::OwnCall { .. } | Item::OwnTypes(_) | Item::Job(_))
+    }
+
+    /// Returns whether the item has a request whose deadline has passed.
+    pub(crate) fn has_expired_request(&self, now: Instant) -> bool {
+        let has_expired = |call: &PeerCall| call.request.is_some_and(|(_, times)| now >= times.deadline);
+        match self {
+            Item::Calls { first, more, .. } => has_expired(first) || more.iter().any(has_expired),
+            Item::OwnCall { request: Some((_, times)), .. } => now >= times.deadline,
+            _ => false,
+        }
     }
 
     pub(crate) fn bytes(&self) -> usize {

@@ -6,6 +6,7 @@ pub(crate) mod endpoint;
 pub(crate) mod mailbox;
 pub(crate) mod messages;
 pub(crate) mod outbox;
+pub(crate) mod overload;
 pub(crate) mod report;
 pub(crate) mod skipped;
 pub(crate) mod subscribers;

@@ -28,11 +28,11 @@ impl Cluster {
     /// Pass [`Cluster::kind`] to reach the nodes of your own type and name. The caller can also be of another
     /// kind, or a guest.
     ///
-    /// Until the [timeout](RequestOwner::timeout), the request is retried while the owner is busy, is
-    /// stopping or has just left, and while the kind has no ready member. Each attempt goes to the owner in
-    /// the current view. The handler runs at most once, unless you declare the request
-    /// [`idempotent`](RequestOwner::idempotent). A caller of that kind does not wait for a ready member: it
-    /// handles the request itself while there is none, as right after it has founded the cluster.
+    /// Until the [timeout](RequestOwner::timeout), the request is retried while the owner is stopping or has
+    /// just left, and while the kind has no ready member. A busy owner is retried for half of that time. Each
+    /// attempt goes to the owner in the current view. The handler runs at most once, unless you declare the
+    /// request [`idempotent`](RequestOwner::idempotent). A caller of that kind does not wait for a ready
+    /// member: it handles the request itself while there is none, as right after it has founded the cluster.
     ///
     /// While views differ, two callers can reach different owners for one key. Use a lease if there must
     /// never be two.
@@ -270,7 +270,7 @@ impl Route {
             };
             let delay = backoff.next_delay();
             remaining = timeout.saturating_sub(cluster.now().saturating_sub(started) + delay);
-            if remaining.is_zero() || !self.should_retry(&error) {
+            if remaining.is_zero() || !self.should_retry(&error, remaining) {
                 return Err(uncertain.filter(|_| !error.may_have_run()).unwrap_or(error));
             }
             if error.may_have_run() {
@@ -287,10 +287,17 @@ impl Route {
         owner.or_else(|| self.target.is_own_kind().then(|| cluster.id()))
     }
 
-    fn should_retry(&self, error: &RequestError) -> bool {
+    fn is_leaving(&self, node: NodeId) -> bool {
+        let cluster = &self.target.cluster;
+        cluster.view().member(node).is_none_or(|member| cluster.core.picks.is_stopping(member.life()))
+    }
+
+    fn should_retry(&self, error: &RequestError, remaining: Duration) -> bool {
         use RequestError::{Busy, NoMemberOfKind, NotMember, PeerDown, PeerRestarted};
         match error {
-            Busy { .. } | NotMember { .. } | NoMemberOfKind { .. } => true,
+            // A later attempt would probably time out in the owner's queue, and leave the outcome open.
+            Busy { to } => remaining >= self.target.timeout / 2 || self.is_leaving(*to),
+            NotMember { .. } | NoMemberOfKind { .. } => true,
             PeerDown { .. } | PeerRestarted { .. } => self.is_idempotent,
             _ => false,
         }

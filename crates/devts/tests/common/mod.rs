@@ -7,6 +7,7 @@
 pub mod bookkeeping;
 pub mod cut;
 pub mod gate;
+pub mod load;
 pub mod pki;
 pub mod workers;
 
