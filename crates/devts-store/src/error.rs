@@ -40,12 +40,15 @@ pub enum StoreError {
     /// A size limit would be exceeded: 8 MiB for the map, 7 MiB for the leases, or
     /// [`MAX_BYTES`](super::Machine::MAX_BYTES) for a state machine.
     Full,
-    /// Until the timeout, too many other calls were in flight, or the replica of this node or of the leader
-    /// was too far behind. The call can be retried.
+    /// The store is overloaded, or the replica of this node or of the leader is too far behind. The call can
+    /// be retried.
     ///
-    /// Calls wait while 1 024 map writes or 8 MiB are uncommitted, while 192 calls are being forwarded to
-    /// another node, or while 8 MiB of commands are queued on the caller's node or on the leader. Lease
-    /// operations are exempt.
+    /// Commands wait while the state machine has work for an eighth of their timeout, or while 8 MiB of them
+    /// are queued. Other calls wait while 1 024 map writes or 8 MiB are uncommitted, or while 192 calls are
+    /// being forwarded to another node. Lease operations are exempt.
+    ///
+    /// A call waits for three quarters of its timeout, and a command only for a tenth while an overload
+    /// lasts.
     Busy,
     /// The key, value, command or state cannot be stored, or the call is not possible on this node or for
     /// this index. The method's documentation lists the cases.

@@ -10,6 +10,7 @@ use crate::raft::message::{ClientRequest, ClientResponse, Propose, ProposeInTerm
 use crate::server::Server;
 use crate::server::context::Cx;
 use crate::storage::map::{Namespace, Write};
+use devts::__private::Waiting;
 use devts::errors::RequestError;
 use devts::{Feed, FeedItem, NodeId};
 use futures_util::future::{Either, select};
@@ -85,6 +86,7 @@ impl Client {
         deadline: Duration,
     ) -> Result<ClientResponse, StoreError> {
         let mut refused = StoreError::NoMajority;
+        let started = self.node.now();
         loop {
             let write = match &request {
                 ClientRequest::Write(write) => Some(write.clone()),
@@ -95,8 +97,11 @@ impl Client {
                 Some(Route::to(leader, write, server, cx))
             };
             let found = self.node.with(find).await?;
-            if self.node.now() >= deadline {
-                return Err(refused); // a request with a zero timeout would hide the real cause
+            // A request with a zero timeout would hide the real cause. So would a late one in a busy store.
+            let now = self.node.now();
+            let waiting = || Waiting { waited: now - started, timeout: deadline.saturating_sub(started) };
+            if now >= deadline || (refused == StoreError::Busy && waiting().is_late()) {
+                return Err(refused);
             }
             if let Some(route) = found {
                 let attempt = match route {

@@ -66,13 +66,10 @@ impl Client {
     ) -> Result<impl Future<Output = Outcome> + use<>, StoreError> {
         let command = self.check_command(name, max_bytes, encoded)?;
         self.node.check_can_wait()?;
-        let deadline = self.node.now() + self.call_timeout;
-        // A command that is held back for longer would probably time out in flight, which turns a definite
-        // failure into `Unknown`.
-        let held_until = deadline - self.call_timeout / 4;
+        let timeout = self.call_timeout;
+        let deadline = self.node.now() + timeout;
         let (reply, outcome) = oneshot::channel();
-        if let Some(arrivals) = self.inbox.push(Request { command, makes_room, held_until, deadline, reply })
-        {
+        if let Some(arrivals) = self.inbox.push(Request { command, makes_room, timeout, deadline, reply }) {
             // The turn serves all callers that follow, so it does not belong to the trace of this one.
             devts::traces::untraced(|| self.node.post(|server, cx| server.on_arrivals(arrivals, cx)));
         }

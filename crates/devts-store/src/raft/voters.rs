@@ -33,9 +33,25 @@ pub(crate) fn quorum_of(voters: usize) -> usize {
     voters / 2 + 1
 }
 
+/// The disks that are much slower than their peers.
+#[derive(Debug, Default)]
+pub(crate) struct Ailing {
+    /// These get a vote only if no other spare can.
+    pub(crate) slow: BTreeSet<DiskId>,
+    /// These also lose their vote to a healthy spare.
+    pub(crate) unable: BTreeSet<DiskId>,
+}
+
+impl Ailing {
+    fn contains(&self, disk: DiskId) -> bool {
+        self.slow.contains(&disk) || self.unable.contains(&disk)
+    }
+}
+
 /// The leader's bookkeeping for configuration changes. Empty on other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Reconfiguration {
+    pub(crate) ailing: Ailing,
     /// When each absent disk was first seen to be absent.
     absent_since: SortedMap<DiskId, Duration>,
     /// When each present disk was first seen to be present.
@@ -183,7 +199,9 @@ impl Reconfiguration {
     ) -> Step {
         let Configuration { voters, learners, .. } = replica.voters();
         let spread = Spread { zone_of: &|disk| members.zone(disk), founders: replica.founders() };
-        let replace = |demote| Step { demote, promote: spread.best_spare(spares, &voters, demote) };
+        let healthy = Vec::from_iter(spares.iter().copied().filter(|spare| !self.ailing.contains(*spare)));
+        let preferred = if healthy.is_empty() { spares } else { &healthy };
+        let replace = |demote| Step { demote, promote: spread.best_spare(preferred, &voters, demote) };
         let absent_for =
             |time| voters.iter().copied().find(|disk| self.is_absent_for(*disk, time, node.now()));
 
@@ -198,6 +216,10 @@ impl Reconfiguration {
         let absent = absent_for(ABSENT);
         if absent.is_some() && !spares.is_empty() {
             return replace(absent);
+        }
+        let unable = voters.intersection(&self.ailing.unable).next().copied();
+        if unable.is_some() && !healthy.is_empty() {
+            return replace(unable);
         }
         // A non-voter can hold a vote if it was a voter before it restarted with `DEVTS_VOTE=never`, or if
         // 0.1.2 has promoted it before an upgrade. The leader is replaced last, because that costs an
@@ -226,7 +248,7 @@ impl Reconfiguration {
         if voters.len() < node.expected() || is_even || can_become_resilient {
             return replace(None);
         }
-        let (demote, promote) = spread.best_swap(spares, &voters, replica.me()).unzip();
+        let (demote, promote) = spread.best_swap(&healthy, &voters, replica.me()).unzip();
         Step { demote, promote }
     }
 }

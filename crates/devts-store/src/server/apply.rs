@@ -12,6 +12,7 @@ use crate::support::logging::{log_line, warn_throttled};
 use devts::errors::SendError;
 use log::Level;
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::apply";
 
@@ -19,6 +20,8 @@ const LOG_TARGET: &str = "devts_nodes::store::server::apply";
 const TURN_BYTES: usize = 8 << 20;
 /// The minimum size that an entry is charged against that budget.
 const MIN_ENTRY_BYTES: usize = 4 << 10;
+/// The time after which a turn applies no further entry, so that heartbeats continue between slow commands.
+const TURN_TIME: Duration = Duration::from_millis(20);
 
 impl Member {
     /// Sends the packets and applies the entries. Returns `Break` if the turn's budget is used up, after
@@ -73,6 +76,7 @@ impl Member {
         let started = cx.now();
         let last_command = replica.map().machine.last();
         let mut bytes = 0;
+        let mut count = 0_usize;
         while bytes < TURN_BYTES
             && let Some(applied) = replica.apply_next(commit)
         {
@@ -81,9 +85,14 @@ impl Member {
             bytes += applied.len.max(MIN_ENTRY_BYTES);
             self.writers.respond(&applied);
             common.watchers.applied(&applied);
+            count += 1;
+            // Reading the clock after each entry would cost as much as a cheap command.
+            if count.is_power_of_two() && replica.applied() < commit && cx.now() >= started + TURN_TIME {
+                break;
+            }
         }
         if common.host.applies_in_turns() && replica.map().machine.last() > last_command {
-            common.latencies.apply.record(cx.now() - started);
+            common.record_work(count, cx.now() - started);
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ use super::member::Member;
 use crate::raft::members::short;
 use crate::raft::spread::survives_zone_loss;
 use crate::raft::voters::{MIN_RESILIENT, quorum_of};
+use crate::rules::health::Verdict;
 use crate::status::Availability;
 use crate::storage::record::DiskId;
 use crate::support::logging::log_line;
@@ -37,10 +38,11 @@ impl Member {
         }
         let present = self.present_without_non_voters();
         let is_full = self.is_journal_full() || common.host.is_disk_full();
-        let can_work = !is_full && !self.stuck.is_stuck() && common.host.has_state(&self.replica);
+        let can_work = !is_full && common.host.has_state(&self.replica);
         let works = |disk: &DiskId| {
             let is_broken = *disk == self.known.me && !can_work;
-            present.contains(disk) && !is_broken && !self.abstains(*disk, cx.now())
+            let is_unable = self.verdict_of(*disk, cx.now()) == Verdict::Unable;
+            present.contains(disk) && !is_broken && !is_unable && !self.abstains(*disk, cx.now())
         };
         let (working, broken): (Vec<DiskId>, Vec<DiskId>) = voters.iter().copied().partition(works);
         let quorum = quorum_of(voters.len());
@@ -127,6 +129,12 @@ impl Server {
         cx.set_gauge("devts_store_failures_tolerated", text, tolerated);
         let text = "1 if the store survives fewer failures than its settings and instances suggest";
         cx.set_gauge("devts_store_degraded", text, is_degraded.into());
+        let text = "1 if this replica is so much slower than its peers that it does not lead";
+        cx.set_gauge(
+            "devts_store_slow",
+            text,
+            member.is_some_and(|member| member.verdict != Verdict::Healthy).into(),
+        );
         if cx.zone().is_some() {
             let survives = availability.as_ref().and_then(|availability| availability.survives_zone_loss);
             let text = "1 if the store keeps its quorum after the loss of any one zone";

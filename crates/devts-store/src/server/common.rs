@@ -22,9 +22,11 @@ use crate::storage::temporary::TemporaryFiles;
 use crate::triage::Triage;
 use crate::waiters::readers::Readers;
 use crate::waiters::watchers::Watchers;
+use devts::__private::Overload;
 use devts::rt::Disk;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 /// The maximum number of user calls in flight to other nodes. A peer accepts 256 requests from this node, and
 /// the rest is reserved for lease renewals and elections.
@@ -50,6 +52,7 @@ pub(super) struct Common {
     // The state machine, and what the program is waiting for. A disk error only delays these calls.
     pub(super) machine: RunningMachine,
     pub(super) host: Host,
+    pub(super) overload: Overload,
     pub(super) readers: Readers,
     pub(super) watchers: Watchers,
     pub(super) leader_feed: LeaderFeed,
@@ -88,6 +91,7 @@ impl Common {
             is_bootstrap_allowed: false,
             machine: RunningMachine::new(machine_type, scratch, triage),
             host: Host::in_memory(machine_type),
+            overload: Overload::default(),
             readers: Readers::default(),
             watchers: Watchers::default(),
             leader_feed: LeaderFeed::default(),
@@ -114,6 +118,12 @@ impl Common {
         self.host.forget_history();
         self.machine.forget_history();
         self.clocks = Clocks::default();
+    }
+
+    /// Takes the time that the state machine has needed for a batch of commands, after their replies.
+    pub(super) fn record_work(&mut self, commands: usize, time: Duration) {
+        self.latencies.apply.record(time);
+        self.machine.callers.on_batch_applied(commands, time);
     }
 
     /// Returns the state that this node is receiving or installing.

@@ -15,7 +15,8 @@ impl Server {
         if let Some(member) = self.phase.member_mut() {
             member.latency.observe(cx.now());
             member.check_timer(&self.common, cx);
-            member.observe_progress(&self.common, cx);
+            member.review_health(&self.common, cx);
+            member.abdicate_if_unfit(&self.common, cx);
             member.log_new_leader(cx);
             member.measure_volume(&self.common, cx);
             member.review_supplies(&self.common, cx.now());

@@ -139,8 +139,8 @@ impl Server {
         }
     }
 
-    /// Drops the replica of a member, which must join another store in the same turn. The first record of that
-    /// store supersedes the journal.
+    /// Drops the replica of a member, which must join another store in the same turn. The first record of
+    /// that store supersedes the journal.
     ///
     /// The disk keeps its id, as if it had crashed before it persisted its first store.
     pub(super) fn become_blank(&mut self, cx: &Cx) {

@@ -1,5 +1,6 @@
 //! `Member`: the phase in which a node's disk is open and belongs to a store.
 
+use super::abdication::Abdication;
 use super::announcement::Announcement;
 use super::common::Common;
 use super::context::Cx;
@@ -20,8 +21,7 @@ use crate::raft::timer::ElectionTimer;
 use crate::raft::transfers::Transfers;
 use crate::raft::transit::Transit;
 use crate::raft::voters::Reconfiguration;
-use crate::rules::lag::Lag;
-use crate::rules::stuck::StuckDetector;
+use crate::rules::health::{Judge, Verdict};
 use crate::storage::journal::{JournalState, SharedJournal};
 use crate::storage::progress::Remembered;
 use crate::storage::retained::RetainedLog;
@@ -60,8 +60,10 @@ pub(super) struct Member {
     pub(super) writers: Writers,
     pub(super) announcement: Announcement,
     pub(super) ticker: Ticker,
-    pub(super) stuck: StuckDetector,
-    pub(super) lag: Lag,
+    pub(super) judge: Judge,
+    /// The verdict of the judge at the last tick.
+    pub(super) verdict: Verdict,
+    pub(super) abdication: Abdication,
 }
 
 /// Where the replica of a member comes from.
@@ -108,8 +110,9 @@ impl Member {
             writers: Writers::default(),
             announcement: Announcement::default(),
             ticker: Ticker::default(),
-            stuck: StuckDetector::default(),
-            lag: Lag::default(),
+            judge: Judge::default(),
+            verdict: Verdict::Healthy,
+            abdication: Abdication::default(),
         }
     }
 

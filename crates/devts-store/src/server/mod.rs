@@ -10,6 +10,7 @@
 //!
 //! The same goes for the completion of background work. See [`epoch`].
 
+pub(crate) mod abdication;
 mod announcement;
 mod apply;
 mod availability;
@@ -22,6 +23,7 @@ pub(crate) mod diverged;
 mod election;
 mod epoch;
 mod founding;
+mod health;
 mod host;
 mod input;
 mod introduction;
@@ -52,7 +54,6 @@ pub(crate) mod second_store;
 pub(crate) mod shutdown;
 pub(crate) mod snapshot;
 mod status;
-mod stuck;
 pub(crate) mod succession;
 mod usage;
 mod volume;

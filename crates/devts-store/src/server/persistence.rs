@@ -114,7 +114,12 @@ impl Member {
             Err(error) => return Err(Fault::Disk(error)),
         }
         if self.journal_state == JournalState::Writing {
-            common.latencies.fsync.record(self.latency.end(cx)); // time spent waiting for free space is not latency
+            let time = self.latency.end(cx); // time spent waiting for free space is not latency
+            common.latencies.fsync.record(time);
+            // A node that catches up writes far more at once than its peers.
+            if common.readiness.has_caught_up() && !self.replica.is_missing_commits() {
+                self.judge.on_write(time);
+            }
         }
         self.journal_state = JournalState::Idle;
         self.measure_volume(common, cx);

@@ -112,7 +112,7 @@ impl Server {
             .map(String::from)
             .or_else(|| self.doubt_about_data(cx))
             .or_else(|| self.common.host.problem(self.phase.replica()))
-            .or_else(|| member?.why_stuck(&self.common, cx))
+            .or_else(|| member?.why_unable(&self.common, cx))
     }
 
     /// Returns whether the node is waiting for a step that has not timed out.
@@ -167,9 +167,7 @@ impl Server {
             // A slow command delays all nodes, so it must not take them out of the load balancer.
             "the store's state machine is far behind its Raft log".into()
         } else if readiness.has_caught_up {
-            let is_behind = member?.lag.is_far_behind(cx.now());
-            let text = "the store's replica is far behind its peers: its link or its disk is too slow";
-            member?.volume.problem().or(is_behind.then_some(text))?.into()
+            member?.volume.problem()?.into()
         } else if self.phase.closure() == Some(Closure::Restoring) {
             "the store is being restored".into()
         } else if self.phase.known().rollback.is_abstaining() {

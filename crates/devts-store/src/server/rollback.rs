@@ -4,7 +4,7 @@
 //! also notes its own progress beside its log, which reveals a damaged end even if those peers are down.
 //! [`rules::voting`](crate::rules::voting) decides what the node may do meanwhile.
 //!
-//! A report also says whether the voter is stalled, or short of space.
+//! A report also says whether the voter is stalled or short of space, and whether a node is slow.
 
 use super::Server;
 use super::common::Common;
@@ -12,6 +12,7 @@ use super::context::Cx;
 use super::member::Member;
 use crate::raft::message::{Body, ClientRequest, ClientResponse, Packet};
 use crate::raft::replica::Replica;
+use crate::rules::health::Verdict;
 use crate::rules::rival::Rival;
 use crate::rules::space::Supply;
 use crate::rules::voting::{Voter, has_lost_end_of_log, is_rolled_back};
@@ -30,6 +31,8 @@ const LOG_TARGET: &str = "devts_nodes::store::server::rollback";
 /// The interval between two reports to a peer, and the timeout of each. It is also the interval between two
 /// saves.
 const INTERVAL: Duration = Duration::from_millis(500);
+/// How long a peer's verdict counts. A slow node's reports may be late, which must not return its vote.
+const VERDICT_TTL: Duration = Duration::from_secs(10);
 /// How long a node abstains before it logs what it is waiting for.
 const WARN_AFTER: Duration = Duration::from_secs(5);
 
@@ -45,6 +48,8 @@ pub(crate) struct ProgressReport {
     is_stalled: bool,
     #[serde(default)]
     supply: Supply,
+    #[serde(default)]
+    verdict: Verdict,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -85,8 +90,10 @@ struct Exchange {
     stalled_until: Duration,
     /// Likewise, the space that the peer has, and until when that counts.
     supply: (Supply, Duration),
-    /// The space of this node in its last report to the peer.
-    reported_supply: Supply,
+    /// Likewise, the peer's verdict on itself.
+    verdict: (Verdict, Duration),
+    /// The space and the verdict of this node in its last report to the peer.
+    reported: (Supply, Verdict),
 }
 
 /// The state of a node that knows that its disk was rolled back.
@@ -195,13 +202,14 @@ impl Reports {
 impl Server {
     /// Records a peer's report. Returns `None` without a replica, so that the peer retries.
     pub(crate) fn on_report(&mut self, report: ProgressReport, now: Duration) -> Option<ProgressResponse> {
-        let ProgressReport { disk, progress, is_abstaining, is_stalled, supply } = report;
+        let ProgressReport { disk, progress, is_abstaining, is_stalled, supply, verdict } = report;
         let member = self.phase.member_mut()?;
         if let Some(exchange) = member.reports.exchanges.get_mut(&disk) {
             let until = |holds| if holds { now + 3 * INTERVAL } else { Duration::ZERO };
             exchange.abstains_until = until(is_abstaining);
             exchange.stalled_until = until(is_stalled);
             exchange.supply = (supply, until(true));
+            exchange.verdict = (verdict, now + VERDICT_TTL);
         }
         member.review_supplies(&self.common, now);
         let Member { reports, replica, known, .. } = member;
@@ -261,6 +269,15 @@ impl Member {
             _ if disk == self.known.me => self.supply(common),
             Some((supply, until)) if now < until => supply,
             _ => Supply::Ample,
+        }
+    }
+
+    /// Returns the verdict that a disk, which may be this node's, is known to have on itself.
+    pub(super) fn verdict_of(&self, disk: DiskId, now: Duration) -> Verdict {
+        match self.reports.exchanges.get(&disk).map(|exchange| exchange.verdict) {
+            _ if disk == self.known.me => self.verdict,
+            Some((verdict, until)) if now < until => verdict,
+            _ => Verdict::Healthy,
         }
     }
 
@@ -339,22 +356,26 @@ impl Member {
         let is_stalled = is_voter && self.is_stalled(self.known.me, cx.now());
         let is_abstaining = self.known.rollback.is_abstaining();
         let supply = if is_voter { self.supply(common) } else { Supply::Ample };
+        let verdict = self.verdict;
         let reports = &mut self.reports;
         let exchange = reports.exchanges.entry(peer).or_default();
         // Until the peer has said what it remembers, a newer report would be mistaken for an earlier one.
         let unchecked = reports.opened_with.filter(|_| exchange.confirmed.is_none());
         let progress = if unchecked.is_some() { reports.first_report } else { reports.durable };
         let has_news = is_voter && exchange.confirmed != Some(progress);
-        let has_problem =
-            is_stalled || is_abstaining || supply != Supply::Ample || self.known.is_superseded();
+        let has_problem = is_stalled
+            || is_abstaining
+            || (supply, verdict) != Default::default()
+            || self.known.is_superseded();
         let is_due = (unchecked.is_some() || has_news || has_problem) && cx.now() >= exchange.next_report;
-        let has_supply_changed = std::mem::replace(&mut exchange.reported_supply, supply) != supply;
-        if !is_due && !has_supply_changed {
+        let has_changed = std::mem::replace(&mut exchange.reported, (supply, verdict)) != (supply, verdict);
+        if !is_due && !has_changed {
             return;
         }
         exchange.next_report = cx.now() + INTERVAL;
         let handle = cx.handle();
-        let report = ProgressReport { disk: self.known.me, progress, is_abstaining, is_stalled, supply };
+        let report =
+            ProgressReport { disk: self.known.me, progress, is_abstaining, is_stalled, supply, verdict };
         let response = async move { handle.request(node, report).timeout(INTERVAL).await };
         self.then(cx, response, move |member, common, cx, response| {
             let Some(exchange) = member.reports.exchanges.get_mut(&peer) else { return Ok(()) };

@@ -63,7 +63,12 @@ impl Server {
         });
         let availability = self.phase.member().map(|member| {
             let availability = member.availability(&self.common, cx);
-            let problems = [member.known.comparison_alarm(&self.common), availability.problem];
+            let problems = [
+                member.known.comparison_alarm(&self.common),
+                availability.problem,
+                self.common.describe_overload(cx.now()).map(String::from),
+                member.why_slow().map(|why| format!("at {}, {why}", cx.address())),
+            ];
             let problem = problems
                 .into_iter()
                 .flatten()

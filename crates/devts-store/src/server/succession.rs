@@ -15,6 +15,7 @@ use super::context::Cx;
 use super::election::adapt_timeout;
 use super::member::Member;
 use crate::error::StoreError;
+use crate::rules::health::Verdict;
 use crate::storage::record::DiskId;
 use crate::support::logging::log_line;
 use devts::Event;
@@ -145,7 +146,9 @@ impl Member {
     /// Returns whether this node may start an election although the leader of `term` is running.
     pub(super) fn may_succeed(&self, term: u64, common: &Common, now: Duration) -> bool {
         let replica = &self.replica;
-        let is_healthy = common.host.is_fit_to_lead(self, now) && !self.is_journal_full();
+        let is_healthy = self.verdict != Verdict::Unable
+            && common.host.is_fit_to_lead(self, now)
+            && !self.is_journal_full();
         let is_eligible = replica.term() == term && replica.is_current() && replica.is_voter(self.known.me);
         is_healthy && is_eligible && !replica.is_leader() && self.may_campaign()
     }
@@ -161,11 +164,13 @@ impl Member {
         } else if cx.is_draining() {
             invalid("this node is about to stop")
         } else {
-            (!self.may_succeed(self.replica.term(), common, cx.now())).then_some(Attempt::Declined)
+            let is_fit =
+                self.verdict == Verdict::Healthy && self.may_succeed(self.replica.term(), common, cx.now());
+            (!is_fit).then_some(Attempt::Declined)
         }
     }
 
-    fn ask_leader_to_yield(&self, outcome: oneshot::Sender<Attempt>, common: &Common, cx: &Cx) {
+    pub(super) fn ask_leader_to_yield(&self, outcome: oneshot::Sender<Attempt>, common: &Common, cx: &Cx) {
         let Some(leader) = self.leader(cx.id()) else { return };
         let term = self.replica.term();
         let step = self.step_timeout(common, cx);

@@ -5,6 +5,8 @@
 pub(crate) mod directories;
 pub(crate) mod hosts;
 pub(crate) mod lease_work;
+#[path = "../../../devts/tests/common/load.rs"]
+pub(crate) mod load;
 pub(crate) mod logs;
 pub(crate) mod recovery;
 pub(crate) mod sources;

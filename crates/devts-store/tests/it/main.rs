@@ -42,6 +42,7 @@ mod scaling;
 mod scratch_files;
 mod second_store;
 mod skipped_fields;
+mod slow_nodes;
 mod startup;
 mod status;
 mod timers;
@@ -49,4 +50,4 @@ mod traffic;
 mod zeroed_logs;
 mod zones;
 
-use common::{directories, hosts, lease_work, logs, recovery, stores, trail, workload};
+use common::{directories, hosts, lease_work, load, logs, recovery, stores, trail, workload};

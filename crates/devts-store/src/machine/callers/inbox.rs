@@ -4,6 +4,7 @@ use crate::error::StoreError;
 use crate::machine::erased::AnyReply;
 use crate::support::sync::lock;
 use bytes::{Bytes, BytesMut};
+use devts::__private::Waiting;
 use futures_channel::oneshot::Sender;
 use std::fmt;
 use std::sync::{Arc, Mutex};
@@ -24,14 +25,20 @@ pub(crate) type Outcome = Result<Box<dyn AnyReply>, StoreError>;
 pub(crate) struct Request {
     pub(crate) command: Bytes,
     pub(crate) makes_room: bool,
-    /// The call fails at this time if its command has not been admitted by then.
-    pub(crate) held_until: Duration,
+    pub(crate) timeout: Duration,
     pub(crate) deadline: Duration,
     /// Dropped without an outcome if the node stops.
     pub(crate) reply: Sender<Outcome>,
 }
 
 impl Request {
+    pub(crate) fn waiting(&self, now: Duration) -> Waiting {
+        Waiting {
+            waited: self.timeout.saturating_sub(self.deadline.saturating_sub(now)),
+            timeout: self.timeout,
+        }
+    }
+
     fn cost(&self) -> usize {
         self.command.len() + OVERHEAD
     }
@@ -128,7 +135,7 @@ pub(super) mod tests {
     pub(in crate::machine::callers) fn request(command: impl Into<Bytes>) -> (Request, Receiver<Outcome>) {
         let (reply, outcome) = channel();
         let command = command.into();
-        (Request { command, makes_room: false, held_until: DEADLINE, deadline: DEADLINE, reply }, outcome)
+        (Request { command, makes_room: false, timeout: DEADLINE, deadline: DEADLINE, reply }, outcome)
     }
 
     #[test]

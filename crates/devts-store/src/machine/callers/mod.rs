@@ -1,7 +1,8 @@
 //! Tracks the commands of this node's callers until they are applied.
 //!
-//! A command enters the [`inbox`], *waits* for admission, and is then [`sent`] to the leader in a batch. One
-//! that the leader has refused or lost waits again in its old place, and must be admitted again.
+//! A command enters the [`inbox`], *waits* for admission and for room in the [`window`], and is then [`sent`]
+//! to the leader in a batch. One that the leader has refused or lost waits again in its old place, and must
+//! be admitted again.
 
 pub(crate) mod call;
 mod gathering;
@@ -9,6 +10,7 @@ pub(crate) mod inbox;
 pub(crate) mod sent;
 #[cfg(test)]
 mod tests;
+mod window;
 
 use super::check::Verifier;
 use super::erased::AnyReply;
@@ -21,6 +23,7 @@ use sent::{Batch, Sendable, Sent, SentCommand};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
+use window::Window;
 
 /// The size of the sent commands beyond which further ones wait.
 const MAX_SENT_BYTES: usize = 8 << 20;
@@ -46,6 +49,9 @@ pub(crate) struct Callers {
     waiting: VecDeque<Call>,
     sent: Sent,
     gathering: Gathering,
+    window: Window,
+    /// The number of calls that have got their reply.
+    served: u64,
     /// The id of the first call, by which a `Check` distinguishes this process from others.
     first_id: Option<u64>,
     last_number: u64,
@@ -75,6 +81,29 @@ impl Callers {
         self.sent.bytes() < MAX_SENT_BYTES
     }
 
+    fn is_window_full(&self) -> bool {
+        self.waiting.front().is_some_and(|next| self.sent.len() >= self.window.size(next.request.timeout))
+    }
+
+    /// Returns whether calls wait because this node or the leader has too many commands in progress.
+    pub(crate) fn is_congested(&self) -> bool {
+        self.is_window_full() || self.refused == Some(StoreError::Busy)
+    }
+
+    /// Returns for how long the first waiting call has been held back.
+    pub(crate) fn longest_wait(&self, now: Duration) -> Duration {
+        self.waiting.front().map_or(Duration::ZERO, |call| call.request.waiting(now).waited)
+    }
+
+    pub(crate) fn served(&self) -> u64 {
+        self.served
+    }
+
+    /// Takes the time that the state machine has needed for a batch of `commands`, after their replies.
+    pub(crate) fn on_batch_applied(&mut self, commands: usize, time: Duration) {
+        self.window.on_batch(commands, time);
+    }
+
     /// Empties the inbox, and gives each call a random id.
     pub(crate) fn take_arrivals(&mut self, mut random: impl FnMut() -> u64) {
         for request in self.arrivals.take().map(Arrivals::take).unwrap_or_default() {
@@ -90,7 +119,7 @@ impl Callers {
     pub(crate) fn sendable(&self, term: u64) -> Sendable {
         match self.sent.sendable(term) {
             _ if self.is_paused => Sendable::Nothing,
-            Sendable::Commands if !self.has_waiting() => Sendable::Nothing,
+            Sendable::Commands if !self.has_waiting() || self.is_window_full() => Sendable::Nothing,
             sendable => sendable,
         }
     }
@@ -117,9 +146,18 @@ impl Callers {
         let mut kept = Vec::new();
         let mut is_blocked = false;
         let mut bytes = 0;
+        // Most calls have the timeout of the one before, so the size is rarely computed.
+        let mut window = (Duration::MAX, 0);
         while bytes < BATCH_BYTES
-            && let Some(mut call) = self.waiting.pop_front()
+            && let Some(timeout) = self.waiting.front().map(|call| call.request.timeout)
         {
+            if window.0 != timeout {
+                window = (timeout, self.window.size(timeout));
+            }
+            if self.sent.len() + admitted.len() >= window.1 {
+                break;
+            }
+            let mut call = self.waiting.pop_front().expect("its timeout was just read");
             if call.request.reply.is_canceled() {
                 continue;
             }
@@ -162,7 +200,8 @@ impl Callers {
 
     /// Records that these calls are sent to the leader of `term`.
     pub(crate) fn begin_batch(&mut self, term: u64, calls: Vec<Call>, now: Duration) -> Batch {
-        self.sent.begin_batch(term, calls, now)
+        let load = self.window.load(self.sent.len() + calls.len());
+        self.sent.begin_batch(term, calls, load, now)
     }
 
     /// Handles the response to a batch: the first `appended` commands were appended, and the rest waits
@@ -190,8 +229,10 @@ impl Callers {
         if !self.sent.contains(id) {
             return;
         }
-        while let Some(SentCommand { call, sent_at, .. }) = self.sent.pop_first() {
+        while let Some(SentCommand { call, sent_at, load, .. }) = self.sent.pop_first() {
             if call.id == id {
+                self.served += 1;
+                self.window.on_reply(load);
                 self.gathering.on_reply(sent_at);
                 return self.end(call, Ok(reply));
             }
@@ -233,7 +274,8 @@ impl Callers {
     /// Fails the calls that have timed out, drops those that were cancelled, and ends all pauses.
     pub(crate) fn tick(&mut self, now: Duration) {
         let has_ended = |call: &Call| now >= call.request.deadline || call.request.reply.is_canceled();
-        for call in self.sent.remove_if(has_ended) {
+        for SentCommand { call, load, .. } in self.sent.remove_if(has_ended) {
+            self.window.on_reply(load); // or a machine that is too slow for any reply would never be measured
             self.end(call, Err(StoreError::Unknown));
         }
         let error = self.refused.clone().unwrap_or(StoreError::NoMajority);

@@ -13,6 +13,7 @@
 //! times out no longer holds back later ones: by the same invariants, its command precedes them or is lost.
 
 use super::call::Call;
+use super::window::Load;
 use crate::storage::record::Position;
 use std::collections::VecDeque;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -22,6 +23,7 @@ use std::time::Duration;
 pub(super) struct SentCommand {
     pub(super) call: Call,
     pub(super) sent_at: Duration,
+    pub(super) load: Load,
     /// A sequence number over all batches. A command that is resent gets a new one.
     slot: u64,
     /// A snapshot was installed after the command was sent, and may contain it.
@@ -97,6 +99,10 @@ impl Sent {
         self.commands.is_empty()
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.commands.len()
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -113,7 +119,7 @@ impl Sent {
     }
 
     /// Records a batch that [`sendable`](Sent::sendable) allows.
-    pub(super) fn begin_batch(&mut self, term: u64, calls: Vec<Call>, now: Duration) -> Batch {
+    pub(super) fn begin_batch(&mut self, term: u64, calls: Vec<Call>, load: Load, now: Duration) -> Batch {
         if self.is_empty() {
             self.knowledge = Knowledge::Appended;
         }
@@ -121,7 +127,7 @@ impl Sent {
         self.next_slot = slots.end;
         self.ids.extend(calls.iter().map(|call| call.id));
         self.bytes += calls.iter().map(|call| call.request.command.len()).sum::<usize>();
-        let command = |(call, slot)| SentCommand { call, sent_at: now, slot, may_be_skipped: false };
+        let command = |(call, slot)| SentCommand { call, sent_at: now, load, slot, may_be_skipped: false };
         self.commands.extend(calls.into_iter().zip(slots.clone()).map(command));
         self.term = term;
         self.serial += 1;
@@ -173,13 +179,13 @@ impl Sent {
     }
 
     /// Removes the calls for which `has_ended` returns true.
-    pub(super) fn remove_if(&mut self, has_ended: impl Fn(&Call) -> bool) -> Vec<Call> {
+    pub(super) fn remove_if(&mut self, has_ended: impl Fn(&Call) -> bool) -> Vec<SentCommand> {
         if !self.commands.iter().any(|command| has_ended(&command.call)) {
             return Vec::new();
         }
         let (ended, kept) = self.commands.drain(..).partition(|command| has_ended(&command.call));
         self.commands = kept;
-        VecDeque::into_iter(ended).map(|command| self.forget(command).call).collect()
+        VecDeque::into_iter(ended).map(|command| self.forget(command)).collect()
     }
 
     pub(super) fn on_state_replaced(&mut self) {

@@ -149,13 +149,14 @@ impl Worker {
             });
         } else if self.backlog.first().is_some() {
             let batch = self.backlog.batch();
+            let commands = batch.len();
             let period = self.sampler.next_period(cx.now());
             let triage = triage.clone();
             let apply = move |engine: &mut Engine| engine.apply(&batch, period, &triage);
             let started = cx.now();
             self.jobs.run(cx, apply, move |server, cx, applied| {
-                server.common.latencies.apply.record(cx.now() - started);
                 server.on_batch_applied(applied, cx);
+                server.common.record_work(commands, cx.now() - started);
             });
         } else {
             self.full_disk_retry = None; // a snapshot may have replaced the commands that did not fit

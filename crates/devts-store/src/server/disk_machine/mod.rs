@@ -24,7 +24,7 @@ mod history;
 mod installing;
 mod invariants;
 mod jobs;
-pub(crate) mod leadership;
+mod leadership;
 pub(crate) mod repair;
 mod reports;
 mod review;

@@ -45,9 +45,6 @@ impl Worker {
         if !machine.receiving.is_set() {
             self.request_repair(&member.replica, peer, cx);
         }
-        if let Some(peer) = peer {
-            self.request_successor(member, peer, cx);
-        }
         self.request_commit_index(member, cx);
     }
 }

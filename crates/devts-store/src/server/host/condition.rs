@@ -124,6 +124,11 @@ impl Host {
         self.disk().is_none_or(|worker| worker.is_fit_to_lead(member, now))
     }
 
+    /// Returns whether this node, as the leader, should ask a peer to take over.
+    pub(in crate::server) fn hinders_leading(&self, replica: &Replica, now: Duration) -> bool {
+        self.disk().is_some_and(|worker| worker.hinders_leading(replica, now))
+    }
+
     /// Returns how much of the Raft log is worth keeping, compared with the size of a snapshot.
     pub(in crate::server) fn log_limits(&self, machine_type: MachineType, replica: &Replica) -> Limits {
         match &self.0 {

@@ -14,7 +14,13 @@ use crate::server::common::Common;
 use crate::server::context::Cx;
 use crate::server::host::condition::Hold;
 use crate::server::member::Member;
+use crate::support::logging::warn_throttled;
 use std::time::Duration;
+
+const LOG_TARGET: &str = "devts_nodes::store::server::machine::admission";
+
+const OVERLOADED: &str = "the store is overloaded: this replica gets more commands than its state machine can \
+    apply, and refuses the excess with `Busy`. Send fewer commands, or make them cheaper";
 
 /// Why commands cannot be sent now, apart from an upgrade.
 struct Holds {
@@ -49,6 +55,12 @@ fn hold(member: Option<&Member>, common: &Common, makes_room: bool, now: Duratio
     }
 }
 
+impl Common {
+    pub(in crate::server) fn describe_overload(&self, now: Duration) -> Option<&'static str> {
+        self.overload.is_overloaded(now).then_some(OVERLOADED)
+    }
+}
+
 impl Server {
     /// The turn that follows the first request in an empty inbox.
     pub(crate) fn on_arrivals(&mut self, arrivals: Arrivals, cx: &mut Cx) {
@@ -60,19 +72,40 @@ impl Server {
     }
 
     /// Fails the calls that are refused, or have been held back or pending for too long.
+    ///
+    /// A call that is late would probably time out in flight, which turns a definite failure into `Unknown`.
     pub(in crate::server) fn review_calls(&mut self, cx: &mut Cx) {
         let now = cx.now();
         let holds = Holds::new(self.phase.member(), &self.common, now);
-        let callers = &mut self.common.machine.callers;
+        let Common { machine, host, overload, .. } = &mut self.common;
+        let callers = &mut machine.callers;
         callers.take_arrivals(|| cx.random());
-        callers.on_progress(self.common.host.applied_at(self.phase.replica()));
-        callers.fail_waiting(|call| match holds.of(call) {
-            Some(Hold::Refuse(error)) => Some(error.clone()),
-            _ if now < call.request.held_until => None,
-            Some(Hold::Retry(error)) => Some(error.clone()),
-            None => call.confirmation.as_ref()?.error.clone(),
+        callers.on_progress(host.applied_at(self.phase.replica()));
+        let of_congestion = callers.is_congested().then_some(&StoreError::Busy);
+        let served = callers.served();
+        let mut busy = 0;
+        callers.fail_waiting(|call| {
+            let error = match holds.of(call) {
+                Some(Hold::Refuse(error)) => return Some(error.clone()),
+                Some(Hold::Retry(error)) => error,
+                None => {
+                    call.confirmation.as_ref().and_then(|asked| asked.error.as_ref()).or(of_congestion)?
+                }
+            };
+            let is_busy = *error == StoreError::Busy;
+            let waiting = call.request.waiting(now);
+            let must_fail = (is_busy && overload.must_refuse(waiting, served, now)) || waiting.is_late();
+            busy += u64::from(must_fail && is_busy);
+            must_fail.then(|| error.clone())
         });
         callers.tick(now);
+        if busy > 0 {
+            let text = "commands that this node refused with `Busy`, because the store was overloaded or it was behind";
+            cx.increment_counter("devts_store_overloaded_total", text, busy);
+            self.common
+                .describe_overload(now)
+                .inspect(|text| warn_throttled(cx, LOG_TARGET, "overloaded", text));
+        }
     }
 
     /// Fails all calls as their deadlines would.

@@ -1,9 +1,10 @@
-//! Each node polls the others for their commands, their clock, their progress and a sample of their state.
+//! Each node polls the others for their commands, their clock, their health and a sample of their state.
 
 use crate::machine::clock::Reading;
 use crate::machine::digest::Digest;
 use crate::machine::samples::Sample;
 use crate::machine::vocabulary::Established;
+use crate::rules::health::{Measurements, Writes};
 use crate::server::Server;
 use crate::server::common::Common;
 use crate::server::context::Cx;
@@ -52,8 +53,10 @@ pub(crate) struct MachineInfo {
     tag: u32,
     /// The period of the samples that the node needs.
     period: Duration,
-    /// The index that the node has applied, unless it is waiting. See [`crate::rules::stuck`].
+    /// This field and the next two are the node's [`Measurements`].
     progress: Option<u64>,
+    delay: Duration,
+    write_time: Option<Duration>,
     /// The node's wall clock.
     wall: Duration,
     /// Whether the node can decode all due commands of the request.
@@ -67,6 +70,10 @@ pub(crate) struct MachineInfo {
 }
 
 impl MachineInfo {
+    fn measurements(&self) -> Measurements {
+        Measurements { progress: self.progress, delay: self.delay, write_time: self.write_time }
+    }
+
     fn sample(&self) -> Option<Sample> {
         Some(Sample { digest: self.digest?, is_served: self.is_served, tag: self.tag })
     }
@@ -90,6 +97,8 @@ impl MachineInfoRequest {
         let [command_schema, state_schema] = common.machine.fingerprints();
         let sample = common.machine.samples.get(self.index);
         let differs = self.established.is_some_and(|checksum| checksum != known.vocabulary.checksum());
+        let Measurements { progress, delay, write_time } =
+            member.map(|member| member.measurements(common, cx)).unwrap_or_default();
         MachineInfo {
             command_schema,
             state_schema,
@@ -97,7 +106,9 @@ impl MachineInfoRequest {
             is_served: sample.is_some_and(|sample| sample.is_served),
             tag: sample.map_or(0, |sample| sample.tag),
             period: sampling.map_or(Duration::ZERO, |sampling| sampling.needed_period),
-            progress: member.and_then(|member| member.reported_progress(common, cx)),
+            progress,
+            delay,
+            write_time,
             wall: cx.wall(),
             established: differs.then(|| known.vocabulary.established().clone()),
             expected_back: known.upgrade.expected_back(cx.now()).collect(),
@@ -137,10 +148,11 @@ impl Server {
         self.review_upgrade(cx);
         let common = &mut self.common;
         let needs_clocks = !common.machine_type.is_none() || common.jobs.has_schedules();
-        let needs_progress = |member: &Member| member.may_disk_hang(cx.now()) || member.stuck.is_stuck();
-        let Some(member) = self.phase.member().filter(|member| needs_clocks || needs_progress(member)) else {
+        let Some(member) = self.phase.member_mut() else { return };
+        let writes = member.judge.take_writes();
+        if !needs_clocks && !member.may_be_ailing(writes, cx.now()) {
             return;
-        };
+        }
         let index = common.machine.samples.last_index().unwrap_or_default();
         let disks = member.present_peers();
         let voters = member.replica.voters();
@@ -161,12 +173,12 @@ impl Server {
             polled.into_iter().for_each(|disk| common.clocks.on_request_completed(disk));
             responses.iter_mut().for_each(|response| member.learn_from(response, common, cx));
             let Some(of_non_voters) = of_non_voters else {
-                return member.on_responses(index, responses, common, cx);
+                return member.on_responses(index, writes, responses, common, cx);
             };
             member.then(cx, of_non_voters, move |member, common, cx, mut later| {
                 later.iter_mut().for_each(|response| member.learn_from(response, common, cx));
                 responses.append(&mut later);
-                member.on_responses(index, responses, common, cx)
+                member.on_responses(index, writes, responses, common, cx)
             });
             Ok(())
         });
@@ -190,19 +202,20 @@ async fn poll(
 }
 
 impl Member {
-    /// Checks the clocks, the progress and the states, once a poll is complete.
+    /// Checks the clocks, the health and the states, once a poll is complete.
     fn on_responses(
         &mut self,
         index: u64,
+        writes: Option<Writes>,
         responses: Vec<Response>,
         common: &mut Common,
         cx: &Cx,
     ) -> Result<(), Fault> {
         common.check_clock(cx);
         common.check_majority_of_clocks(cx);
-        if let Some(progress) = responses.iter().filter_map(|response| response.info.progress).max() {
-            self.on_progress_of_peer(progress, common, cx);
-        }
+        let measurements_of =
+            |disk| Some(responses.iter().find(|response| response.disk == disk)?.info.measurements());
+        self.compare_health(measurements_of, writes, common, cx);
         let longest_period = responses.iter().map(|response| response.info.period).max().unwrap_or_default();
         common.host.set_period_of_peers((!self.present_peers().is_empty()).then_some(longest_period));
         if let Some(local) = common.machine.samples.get(index) {

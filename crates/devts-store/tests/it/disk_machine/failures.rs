@@ -39,6 +39,7 @@ fn machine_with_a_full_disk_waits_for_free_space() {
         nodes[0].before("apply", || Ok(()));
         world.sleep(2 * SECOND).await;
         assert_eq!(nodes[0].store.apply("tea".into()).await?, 3);
+        world.sleep(10 * SECOND).await;
         Ok(nodes[0].process.ready()?)
     });
 }

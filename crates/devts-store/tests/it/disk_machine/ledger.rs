@@ -13,6 +13,9 @@ pub(crate) const FILE: &str = "ledger";
 /// The entry for which `apply` also calls the hook with this name.
 pub(crate) const POISON: &str = "poison";
 
+/// The entry for each of which `apply` calls the hook with this name.
+pub(crate) const COSTLY: &str = "costly";
+
 /// Runs at the start of each method with the method's name, and can make it fail.
 pub(crate) type Hook = Arc<dyn Fn(&str) -> Result + Send + Sync>;
 
@@ -69,6 +72,7 @@ impl DiskMachine for Ledger {
         if batch.iter().any(|(entry, _)| entry == POISON) {
             self.enter(POISON)?;
         }
+        batch.iter().filter(|(entry, _)| entry == COSTLY).try_for_each(|_| self.enter(COSTLY))?;
         self.position = Some(position.into());
         Ok(self.entries.with(|entries| {
             let before = entries.len();

@@ -11,6 +11,7 @@ mod full_volumes;
 mod imports;
 pub(crate) mod ledger;
 mod limits;
+mod overload;
 mod resuming;
 mod rollbacks;
 mod slowness;
@@ -18,13 +19,14 @@ mod status;
 mod transfers;
 
 use crate::hosts::SECOND;
+use crate::load::Outcome;
 use bytes::Bytes;
 use devts::rt::{Disk, Runtime};
 use devts::sim::{self, Fault, Shared, World};
 use devts::{Builder, Process, Result};
 use devts_store::{OnDisk, Store, StoreError, StoreHandle};
 use futures_util::future::try_join_all;
-use ledger::{Hook, Ledger};
+use ledger::{COSTLY, Hook, Ledger};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -95,6 +97,19 @@ impl Instance {
         gauges.iter().find(|gauge| gauge.name == name).map_or(0, |gauge| gauge.value)
     }
 
+    /// Returns the problem in the status of this instance.
+    pub(crate) async fn problem(&self) -> Option<String> {
+        let node = self.store.node();
+        let (_, status) = devts_store::status(node).await.into_iter().find(|(id, _)| *id == node.id())?;
+        status.unwrap().availability?.problem
+    }
+
+    /// Makes each [`COSTLY`] entry take this many fsyncs of the host's disk.
+    pub(crate) fn set_cost(&self, host: &sim::Machine, syncs: u32) {
+        let file = host.disk().open("busy").unwrap();
+        self.before(COSTLY, move || Ok((0..syncs).try_for_each(|_| file.sync())?));
+    }
+
     /// Waits until the node stops with an error that contains `text`.
     pub(crate) async fn assert_fails_with(&self, text: &str) {
         let error = self.store.node().stopped().await.unwrap_err().to_string();
@@ -111,6 +126,21 @@ impl Instance {
         let hook: Hook = Arc::new(move |entered| if entered == method { hook() } else { Ok(()) });
         self.hook.with(|slot| *slot = Some(hook));
     }
+}
+
+/// Appends a [`COSTLY`] entry.
+pub(crate) async fn add_costly(store: &StoreHandle<OnDisk<Ledger>>) -> Outcome {
+    match store.apply(COSTLY.into()).await {
+        Ok(_) => Outcome::Served,
+        Err(StoreError::Busy) => Outcome::Busy,
+        Err(StoreError::Unknown) => Outcome::Unknown,
+        Err(_) => Outcome::OtherError,
+    }
+}
+
+/// Makes each fsync of a host take this many milliseconds.
+pub(crate) fn set_sync_time(host: &sim::Machine, millis: u64) {
+    host.disk().set_speed(Some(SYNC_BYTES * 1000 / millis));
 }
 
 pub(crate) fn directory(host: &sim::Machine, name: &str) -> Arc<dyn Disk> {

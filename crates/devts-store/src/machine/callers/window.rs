@@ -1,0 +1,118 @@
+//! Limits the commands that this node has in progress to what its state machine can apply in time.
+//!
+//! A command in the Raft log is applied on every replica, even if its caller has given up. So the excess of
+//! an overload has to wait here, where it can still be refused.
+//!
+//! Each reply measures for how long the machine has worked since its command was sent. The window is the
+//! number of commands in progress that would make this time an eighth of the caller's timeout.
+//!
+//! * That work includes the commands of all nodes, so they share the machine without any message.
+//! * The time in which the machine waits for the network or the journal does not count, so neither of them
+//!   narrows the window.
+//! * A machine may need long for any batch, however small. It gets enough time for its batches to grow.
+//! * Only the latest reply counts, so a slow command is forgotten with the next quick one.
+
+use std::time::Duration;
+
+/// The size of the window before the first reply. Later it may grow to [`GROWTH`] times of what was in use,
+/// so that one cheap command cannot admit any number of expensive ones.
+const INITIAL: usize = 256;
+const GROWTH: usize = 4;
+/// The most work that is aimed at. Reads on all nodes wait for it, however patient the writer is.
+const MAX_WORK: Duration = Duration::from_secs(2);
+/// The time of a batch with at most this many commands may be all overhead.
+const SMALL_BATCH: usize = 4;
+
+/// The state of the window when a command was sent.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Load {
+    worked: Duration,
+    /// The commands in progress, including the batch of this one.
+    commands: usize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Window {
+    /// The total time that the machine has worked.
+    worked: Duration,
+    /// Belongs to the last command that the machine has applied in its present batch.
+    last_reply: Option<Load>,
+    /// The latest measurement: this many commands have waited for this much work.
+    measured: Load,
+    /// The time of the latest small batch.
+    overhead: Duration,
+}
+
+impl Window {
+    pub(super) fn load(&self, commands: usize) -> Load {
+        Load { worked: self.worked, commands }
+    }
+
+    pub(super) fn on_reply(&mut self, sent_with: Load) {
+        self.last_reply = Some(sent_with);
+    }
+
+    /// Takes the duration of a batch, after its replies.
+    pub(super) fn on_batch(&mut self, commands: usize, time: Duration) {
+        if commands <= SMALL_BATCH {
+            self.overhead = time;
+        }
+        self.worked += time;
+        if let Some(Load { worked, commands }) = self.last_reply.take() {
+            self.measured = Load { worked: self.worked - worked, commands };
+        }
+    }
+
+    /// Returns how many commands may be in progress, including one with this timeout. That is at least one.
+    pub(super) fn size(&self, timeout: Duration) -> usize {
+        let Load { worked, commands } = self.measured;
+        let most = INITIAL.max(GROWTH * commands);
+        if worked.is_zero() {
+            return most;
+        }
+        // A command waits for the batch in progress and for its own, and a third one's time lets them grow.
+        let aim = (timeout / 8).min(MAX_WORK).max((timeout / 2).min(3 * self.overhead));
+        let fitting = commands as f64 * aim.div_duration_f64(worked);
+        // Rounding up lets a node with a small share gain on the others, until all have the same.
+        most.min((fitting + 1.5) as usize)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, INITIAL, Window};
+
+    const TIMEOUT: Duration = Duration::from_secs(8);
+
+    fn size_after(window: &mut Window, commands: usize, millis: u64) -> usize {
+        window.on_reply(window.load(commands));
+        window.on_batch(commands, Duration::from_millis(millis));
+        window.size(TIMEOUT)
+    }
+
+    #[test]
+    fn window_holds_the_work_of_an_eighth_of_the_timeout() {
+        let mut window = Window::default();
+        assert_eq!(window.size(TIMEOUT), INITIAL);
+        assert_eq!(size_after(&mut window, 200, 2000), 101);
+        assert_eq!(
+            [TIMEOUT / 4, TIMEOUT * 100, Duration::ZERO].map(|timeout| window.size(timeout)),
+            [26, 201, 1]
+        );
+    }
+
+    #[test]
+    fn window_grows_if_each_batch_is_slow_whatever_its_size() {
+        let mut window = Window::default();
+        let size = (0..6).fold(1, |size, _| size_after(&mut window, size, 1500));
+        assert!(size > INITIAL, "{size}");
+    }
+
+    #[test]
+    fn slow_command_is_forgotten_with_the_next_one_and_the_window_grows_in_steps() {
+        let mut window = Window::default();
+        assert_eq!(size_after(&mut window, 1, 60_000), 1);
+        assert_eq!(size_after(&mut window, 1, 1), INITIAL);
+        assert_eq!(size_after(&mut window, INITIAL, 1), 4 * INITIAL);
+    }
+}

@@ -1,0 +1,215 @@
+//! A node that is much slower than its peers gives up its duties, and no other node does.
+
+use crate::disk_machine::{Instance, add_costly, directory, leader, set_sync_time};
+use crate::hosts::{SECOND, with_hosts};
+use crate::load::{Calls, Outcome, offer};
+use crate::logs;
+use devts::Result;
+use devts::sim::host::Rng;
+use devts::sim::{Fault, Machine, World};
+use devts_store::{Store, StoreError, StoreHandle, status};
+use futures_util::future::{join, select, try_join_all};
+use std::pin::pin;
+use std::time::Duration;
+
+/// Starts three voters and further spares with fsyncs of 2 ms, and returns them with the index of the leader.
+async fn start(world: &World, hosts: &[Machine]) -> Result<(Vec<Instance>, usize)> {
+    logs::capture();
+    hosts.iter().for_each(|host| set_sync_time(host, 2));
+    let mut nodes = Instance::start_all(&hosts[..3]).await?;
+    let leader = leader(world, &nodes).await;
+    nodes.extend(Instance::start_all(&hosts[3..]).await?);
+    world.sleep(5 * SECOND).await;
+    Ok((nodes, leader))
+}
+
+/// Sends ten commands a second to the instances that pass `can_serve`.
+async fn balance(world: &World, nodes: &[&Instance], seconds: u32) -> Calls {
+    let call = async |number: usize| {
+        let serving = Vec::from_iter(nodes.iter().filter(|node| node.process.can_serve().is_ok()));
+        add_costly(&serving[number % serving.len()].store).await
+    };
+    offer(world, &[(10, seconds)], call).await
+}
+
+async fn votes(node: &Instance) -> bool {
+    let node = node.store.node();
+    status(node).await.into_iter().any(|(id, status)| id == node.id() && status.unwrap().votes)
+}
+
+#[test]
+fn leader_with_a_slow_disk_hands_over() {
+    for millis in [30, 200, 3000] {
+        with_hosts(1, async |world, hosts| {
+            let (nodes, slow) = start(world, &hosts[..3]).await?;
+            let others = [&nodes[(slow + 1) % 3], &nodes[(slow + 2) % 3]];
+            let before = balance(world, &others, 10).await.slowest_from(0);
+            set_sync_time(&hosts[slow], millis);
+            let after = balance(world, &others, 60).await.slowest_from(20);
+            assert!(after <= 2 * before, "{after:?} instead of {before:?} with fsyncs of {millis} ms");
+            assert_eq!(nodes[slow].gauge("devts_store_slow").await, 1);
+            assert!(nodes[slow].problem().await.is_some());
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn leader_without_a_state_machine_hands_over_too() {
+    with_hosts(2, async |world, hosts| {
+        let start = async |host: &Machine| {
+            let node = devts::join("n1:4000,n2:4000,n3:4000", Store::on(directory(host, "store"))).expect(3);
+            Result::Ok(StoreHandle::from(node.bind(4000).runtime(host.clone()).await?))
+        };
+        let stores = try_join_all(hosts[..3].iter().map(start)).await?;
+        stores[0].take_leadership().await?;
+        set_sync_time(&hosts[0], 100);
+        for _ in 0..50 {
+            stores[1].put("key", "value").await?;
+            world.sleep(SECOND / 5).await;
+        }
+        assert!(!stores[0].leader().unwrap().is_local);
+        Ok(())
+    });
+}
+
+#[test]
+fn slow_node_takes_the_leadership_back_only_after_it_has_recovered() {
+    with_hosts(3, async |world, hosts| {
+        let (nodes, slow) = start(world, &hosts[..3]).await?;
+        let term = nodes[slow].gauge("devts_store_term").await;
+        let keep_leader = async {
+            loop {
+                assert!(matches!(nodes[slow].store.take_leadership().await, Ok(()) | Err(StoreError::Busy)));
+                world.sleep(SECOND).await;
+            }
+        };
+        let scenario = async {
+            let all = Vec::from_iter(&nodes);
+            set_sync_time(&hosts[slow], 50);
+            balance(world, &all, 120).await.slowest_from(0);
+            assert_eq!(nodes[slow].gauge("devts_store_term").await, term + 1);
+            assert!(nodes[slow].problem().await.unwrap().contains("much slower"));
+            nodes[slow].process.ready().unwrap();
+            set_sync_time(&hosts[slow], 2);
+            balance(world, &all, 40).await;
+        };
+        select(pin!(keep_leader), pin!(scenario)).await;
+        assert_eq!(nodes[slow].gauge("devts_store_leads").await, 1);
+        assert_eq!(logs::count("much slower than those of its peers"), 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn follower_whose_machine_cannot_keep_up_leaves_the_load_balancer_and_counts_as_failed() {
+    // At ten commands a second, these manage 80 and 95 % of the load.
+    for syncs in [63, 53] {
+        with_hosts(4, async |world, hosts| {
+            let (nodes, leader) = start(world, &hosts[..3]).await?;
+            let weak = (leader + 1) % 3;
+            nodes[weak].set_cost(&hosts[weak], syncs);
+            let calls = balance(world, &Vec::from_iter(&nodes), 180).await;
+            let later = Vec::from_iter(calls.0.iter().filter(|call| call.during.start >= 30 * SECOND));
+            let failed = later.iter().filter(|call| call.outcome != Outcome::Served).count();
+            assert!(failed < later.len() / 100, "{failed} of {} with {syncs}", later.len());
+            nodes[weak].assert_cannot_serve("while its peers make progress");
+            assert_eq!(logs::count("This instance cannot serve"), 1);
+            assert_eq!(nodes[leader].gauge("devts_store_failures_tolerated").await, 0);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn follower_whose_disk_or_link_cannot_keep_up_leaves_the_load_balancer() {
+    const ENTRY: usize = 5000;
+    for is_link in [false, true] {
+        with_hosts(7, async |world, hosts| {
+            let (nodes, leader) = start(world, &hosts[..3]).await?;
+            let [weak, other] = [1, 2].map(|offset| (leader + offset) % 3);
+            // Each sync of the test's machine writes all its entries, which would slow down the others too.
+            hosts.iter().for_each(|host| host.disk().set_speed(None));
+            let rate = Some(8 * ENTRY as u64);
+            let (from, to) = ([hosts[leader].id(), hosts[other].id()].into(), hosts[weak].id().into());
+            match is_link {
+                true => world.apply(&Fault::Slow {
+                    from,
+                    to,
+                    both: true,
+                    latency: SECOND / 1000,
+                    jitter: Duration::ZERO,
+                    rate,
+                })?,
+                false => hosts[weak].disk().set_speed(rate),
+            }
+            let write = async |_| {
+                nodes[other]
+                    .store
+                    .apply(vec![0; ENTRY].into())
+                    .await
+                    .map_or(Outcome::OtherError, |_| Outcome::Served)
+            };
+            let probe = async {
+                world.sleep(30 * SECOND).await;
+                for second in 30..90 {
+                    let serving = [leader, other, weak].map(|index| nodes[index].process.can_serve().is_ok());
+                    assert_eq!(serving, [true, true, false], "after {second} s, link: {is_link}");
+                    world.sleep(SECOND).await;
+                }
+            };
+            let (calls, ()) = join(offer(world, &[(10, 90)], write), probe).await;
+            assert!(calls.slowest_from(0) < SECOND);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn voter_whose_disk_hangs_or_is_full_loses_its_vote_to_a_spare() {
+    for is_full in [false, true] {
+        with_hosts(5, async |world, hosts| {
+            let (nodes, leader) = start(world, &hosts[..4]).await?;
+            let [broken, other] = [1, 2].map(|offset| (leader + offset) % 3);
+            match is_full {
+                true => hosts[broken].disk().set_capacity(Some(0)),
+                false => set_sync_time(&hosts[broken], 1_000_000),
+            }
+            for _ in 0..300 {
+                nodes[other].store.apply(vec![0; 10_000].into()).await?;
+                world.sleep(SECOND / 10).await;
+            }
+            assert!(votes(&nodes[3]).await, "{is_full}");
+            assert_eq!(nodes[other].gauge("devts_store_failures_tolerated").await, 1);
+            world.apply(&Fault::power_off(hosts[leader].id()))?;
+            world.sleep(5 * SECOND).await;
+            nodes[other].store.apply("survived".into()).await?;
+            Ok(())
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn noisy_disk_and_busy_processors_cause_no_move_and_no_failed_probe() {
+    with_hosts(6, async |world, hosts| {
+        let (nodes, leader) = start(world, &hosts[..4]).await?;
+        for host in &hosts[..4] {
+            world.apply(&Fault::Starve { node: host.id(), delay: SECOND / 100, time: 500 * SECOND })?;
+        }
+        let mut rng = Rng::new(6);
+        let disturb = async {
+            for _ in 0..5000 {
+                set_sync_time(&hosts[leader], if rng.below(5) == 0 { 20 + rng.below(500) } else { 2 });
+                nodes.iter().for_each(|node| node.process.ready().unwrap());
+                world.sleep(SECOND / 10).await;
+            }
+        };
+        let term = nodes[leader].gauge("devts_store_term").await;
+        let (calls, ()) = join(balance(world, &Vec::from_iter(&nodes), 500), disturb).await;
+        assert_eq!(calls.count(Outcome::Served), calls.0.len());
+        assert_eq!(nodes[leader].gauge("devts_store_term").await, term);
+        assert!(!votes(&nodes[3]).await);
+        Ok(())
+    });
+}
