@@ -43,14 +43,16 @@ async fn deposit(account: &StoreHandle<Account>, amount: u64) -> Result<u64, Sto
     let id = RequestId { issued: account.time().await?, random };
     let mut may_be_applied = false;
     let mut error = StoreError::Unknown;
-    for _attempt in 0..5 {
+    for attempt in 0..5 {
         match account.apply((id, amount)).await {
             Ok(Some(balance)) => return Ok(balance),
             Ok(None) => error = StoreError::Invalid { text: "the request has expired" },
             Err(StoreError::Unknown | StoreError::Stopped) => may_be_applied = true,
             Err(refusal) => error = refusal,
         }
-        account.node().sleep(Duration::from_secs(1)).await;
+        // Growing pauses relieve an overloaded store, and random ones keep its callers from returning
+        // together.
+        account.node().sleep(Duration::from_millis((250 + random % 250) << attempt)).await;
     }
     Err(if may_be_applied { StoreError::Unknown } else { error })
 }
