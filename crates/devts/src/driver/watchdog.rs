@@ -13,15 +13,13 @@ use crate::sync::lock;
 use devts_proto::Instant;
 use log::Level;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
-/// The number of checks after which a turn hangs. They are counted, because the time could be that of a
-/// pause.
-const HANGS_AFTER: u32 = 10;
-/// The number of checks after which the instance may stop serving. Peers that began to hang a little later
-/// have announced that by then.
-const STOPS_SERVING_AFTER: u32 = 15;
-/// The number of checks after which a hang is announced again, because peers forget it.
-const REPEAT_AFTER: u32 = 60;
+/// The time after which a turn hangs.
+const HANGS_AFTER: Duration = Duration::from_secs(10);
+/// The time after which the instance may stop serving. Peers that began to hang a little later have announced
+/// that by then.
+const STOPS_SERVING_AFTER: Duration = Duration::from_secs(15);
 /// Closures have no deadline, so this many waiting ones count as an expired request. Timers queue only a few.
 const MAX_CLOSURES: usize = 32;
 
@@ -30,11 +28,12 @@ pub(super) struct Watchdog {
     /// The id of the turn that was in progress at the last check.
     turn: Option<u64>,
     since: Instant,
-    /// The later checks that have found the same turn.
-    checks: u32,
+    checked_at: Instant,
+    /// For how long the turn has been running, without the pauses of the whole process.
+    observed: Duration,
     has_warned: bool,
-    /// The checks since the turn has counted as hung, or `None` before that.
-    hung_for: Option<u32>,
+    /// The whole minutes of a hang. Each is announced, because peers forget an announcement.
+    hung_minutes: Option<u64>,
     /// It stays set, or the node would return to the load balancer because it gets no more requests.
     has_request_expired: bool,
 }
@@ -44,14 +43,14 @@ impl Driver {
         let running = self.core.turn_counter.read();
         let turn = running.as_ref().map(|(turn, _)| *turn);
         let Some((_, name)) = running.filter(|_| turn == self.watchdog.turn) else {
-            let previous =
-                std::mem::replace(&mut self.watchdog, Watchdog { turn, since: now, ..Watchdog::default() });
-            if previous.hung_for.is_some() {
+            let next = Watchdog { turn, since: now, checked_at: now, ..Watchdog::default() };
+            if std::mem::replace(&mut self.watchdog, next).hung_minutes.is_some() {
                 self.end_hang();
             }
             return;
         };
-        self.watchdog.checks = self.watchdog.checks.saturating_add(1);
+        let gap = now.since(std::mem::replace(&mut self.watchdog.checked_at, now));
+        self.watchdog.observed += gap.min(2 * WATCHDOG_INTERVAL);
         let long = now.since(self.watchdog.since);
         if long >= WATCHDOG_INTERVAL && !std::mem::replace(&mut self.watchdog.has_warned, true) {
             self.core.turn_counter.warn();
@@ -61,28 +60,26 @@ impl Driver {
         }
         // The hooks of a start and of a stop may take long, and the node serves nothing then.
         let is_serving = self.core.joining.has_joined.load(Relaxed) && self.stopping.is_none();
-        if self.watchdog.checks >= HANGS_AFTER && is_serving {
+        if self.watchdog.observed >= HANGS_AFTER && is_serving {
             self.report_hang(&name, now);
         }
     }
 
     fn report_hang(&mut self, name: &str, now: Instant) {
-        let reason = format!(
-            "`{name}` has not returned for {:.0?}, and blocks all others",
-            now.since(self.watchdog.since)
-        );
-        let hung_for = self.watchdog.hung_for.map_or(0, |checks| checks.saturating_add(1));
-        self.watchdog.hung_for = Some(hung_for);
-        if hung_for == 0 {
+        let long = now.since(self.watchdog.since);
+        let reason = format!("`{name}` has not returned for {long:.0?}, and blocks all others");
+        let minutes = Some(self.watchdog.observed.as_secs() / 60);
+        let announced = std::mem::replace(&mut self.watchdog.hung_minutes, minutes);
+        if announced.is_none() {
             let text = format!("this node hangs: {reason}");
             self.core.log_problem(Level::Warn, "devts::node", &format!("hang {name}"), text);
         }
-        if hung_for.is_multiple_of(REPEAT_AFTER) {
+        if announced != minutes {
             self.announce_availability(self.availability);
         }
         self.watchdog.has_request_expired = self.watchdog.has_request_expired || self.do_calls_expire(now);
         let is_better_elsewhere = self.watchdog.has_request_expired
-            && self.watchdog.checks >= STOPS_SERVING_AFTER
+            && self.watchdog.observed >= STOPS_SERVING_AFTER
             && self.do_most_peers_work(now);
         *lock(&self.core.hang) = Some(NotReadyReason { reason, can_serve: !is_better_elsewhere });
     }
@@ -109,16 +106,15 @@ impl Driver {
         let view = core.views.view();
         let is_peer = |member: &&Member| member.kind == core.kind && member.id != core.node;
         let peers = || view.iter().filter(is_peer);
-        view.len() <= core.config.engine.full_mesh
-            && 2 * peers().filter(|peer| core.picks.is_available(peer, now.since_origin())).count()
-                > peers().count()
+        let working = peers().filter(|peer| core.picks.is_available(peer, now.since_origin())).count();
+        view.len() <= core.config.engine.full_mesh && 2 * working > peers().count()
     }
 
     /// Announces whether this node serves requests. A hang overrides that it does.
     pub(super) fn announce_availability(&mut self, availability: Availability) {
         self.availability = availability;
-        let announced = match (availability, self.watchdog.hung_for) {
-            (Availability::Available, Some(checks)) => Availability::Hung(checks),
+        let announced = match (availability, self.watchdog.hung_minutes) {
+            (Availability::Available, Some(minutes)) => Availability::Hung(minutes),
             _ => availability,
         };
         Announcement::Availability(announced).send(&mut self.engine);

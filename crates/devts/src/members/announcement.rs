@@ -59,9 +59,9 @@ pub(crate) enum Availability {
     Starting,
     Available,
     Stopping,
-    /// A turn has hung for about this many seconds. Peers read it as `Starting`, and the number only makes
+    /// A turn has hung for this many minutes. Peers read it as `Starting`, and the number only makes
     /// each repetition a change.
-    Hung(u32),
+    Hung(u64),
 }
 
 impl Announcement {
@@ -86,7 +86,7 @@ impl Announcement {
             Self::Availability(Availability::Starting) => (UNAVAILABLE, STARTING.into()),
             Self::Availability(Availability::Available) => (UNAVAILABLE, String::new()),
             Self::Availability(Availability::Stopping) => (UNAVAILABLE, STOPPING.into()),
-            Self::Availability(Availability::Hung(seconds)) => (UNAVAILABLE, format!("hangs {seconds}")),
+            Self::Availability(Availability::Hung(minutes)) => (UNAVAILABLE, format!("hangs {minutes}")),
             Self::Status { key, value } => return (key, value),
             Self::MessageSchemas { kind, schemas } => return (kind, schemas),
         };

@@ -59,7 +59,8 @@ fn hung_node_is_not_ready_nor_picked_and_stops_serving_once_a_request_expires() 
         let [peer, _, hung] = instances else { unreachable!() };
         peer.node.send(hung.node.id(), Query(600 * SECOND)).await?;
         world.sleep(5 * SECOND).await;
-        assert!(hung.probes() == (true, true) && peer.picks(hung));
+        hung.process.ready()?;
+        assert!(peer.picks(hung));
         world.sleep(15 * SECOND).await;
         assert_eq!(hung.probes(), (true, false));
         assert!(hung.process.ready().unwrap_err().to_string().contains("`rooms.query` has not returned"));
