@@ -50,8 +50,7 @@ async fn deposit(account: &StoreHandle<Account>, amount: u64) -> Result<u64, Sto
             Err(StoreError::Unknown | StoreError::Stopped) => may_be_applied = true,
             Err(refusal) => error = refusal,
         }
-        // Growing pauses relieve an overloaded store, and random ones keep its callers from returning
-        // together.
+        // Growing pauses relieve an overloaded store, and random ones spread out its callers.
         account.node().sleep(Duration::from_millis((250 + random % 250) << attempt)).await;
     }
     Err(if may_be_applied { StoreError::Unknown } else { error })
