@@ -105,6 +105,25 @@ async fn interrupt<T>(
     injected.map(|()| outcome)
 }
 
+/// A surplus node that was down at the start of a restore returns superseded. Its log then tells the operator
+/// to restart it without its directory.
+async fn reset_unrestored_nodes(cluster: &Cluster) -> Result {
+    for index in 0..cluster.len() {
+        let has_logged =
+            |text| logs::lines(text).iter().any(|line| line.contains(&format!("node n{}:", index + 1)));
+        if !has_logged("replacing this node's replica") {
+            cluster.world().sleep(10 * SECOND).await;
+            if has_logged("restart this instance without its store's directory") {
+                cluster.apply(&Fault::kill(MachineId(index)))?;
+                let disk = cluster.machine(index).expect("the host exists").disk();
+                disk.list().iter().try_for_each(|name| disk.remove(name))?;
+                cluster.start(index)?;
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Performs the operation, as an operator would who repeats it only if it has failed.
 async fn perform(
     operation: Operation,
@@ -141,6 +160,7 @@ async fn perform(
                 cluster.settled(90 * SECOND).await.expect("the nodes find each other again");
                 backups().replace(&backup).await?;
             }
+            reset_unrestored_nodes(cluster).await?;
             period
         }
     };
