@@ -311,7 +311,7 @@ fn hanging_chat_handler_causes_no_election() {
             store.put("key", "value").await?;
             kv.put("key", "value").everywhere().await?;
             assert!(run.now() - started < 200 * MILLISECOND, "the writes waited for the chat");
-            all_ready(&run, Duration::ZERO).await?;
+            (0..INSTANCES).try_for_each(|instance| run.process(instance).unwrap().can_serve())?;
             run.sleep(250 * MILLISECOND).await;
         }
         for chat in run.running() {
