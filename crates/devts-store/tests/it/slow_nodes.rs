@@ -131,11 +131,10 @@ fn follower_whose_disk_or_link_cannot_keep_up_leaves_the_load_balancer() {
             // Each sync of the test's machine writes all its entries, which would slow down the others too.
             hosts.iter().for_each(|host| host.disk().set_speed(None));
             let rate = Some(8 * ENTRY as u64);
-            let (from, to) = ([hosts[leader].id(), hosts[other].id()].into(), hosts[weak].id().into());
             match is_link {
                 true => world.apply(&Fault::Slow {
-                    from,
-                    to,
+                    from: [hosts[leader].id(), hosts[other].id()].into(),
+                    to: hosts[weak].id().into(),
                     both: true,
                     latency: SECOND / 1000,
                     jitter: Duration::ZERO,
