@@ -342,6 +342,8 @@ pub mod __private {
     pub use crate::diagnostics::stats::histogram::Histogram;
     pub use crate::queues::overload::{Overload, Waiting};
     pub use crate::sync::erased::ErasedFuture;
+    pub use crate::sync::scope::Scope;
+    pub use crate::toolkit::requests::is_leaving;
     pub use serde::{Serialize, de::DeserializeOwned};
 
     /// Compares two strings in a const context.

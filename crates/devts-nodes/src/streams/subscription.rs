@@ -122,8 +122,8 @@ async fn next_alarm(streams: Streams, cursor: Cursor) -> Alarm {
     Alarm::HeartbeatIsDue
 }
 
-/// Reads the present position in a spawned task. The read holds one of the store's call permits, which would
-/// not be released if the subscriber stopped polling. If the read fails, the sender is dropped.
+/// Reads the present position in a spawned task, so that the read completes even if the subscriber stops
+/// polling. If the read fails, the sender is dropped.
 fn read_present(streams: Streams) -> oneshot::Receiver<Cursor> {
     let (sender, receiver) = oneshot::channel();
     let node = streams.store().node().clone();

@@ -35,6 +35,9 @@ impl EventDelivery {
         }
         let peer = env.peers.get_mut(&life.node).expect("the entry was looked up above");
         let checksum = env.links[&id].payload_checksum();
+        if lane == Lane::Calls {
+            peer.session.update_timeouts(env.now, room);
+        }
         let mut left = room;
         while left > 0 {
             let Some((offset, piece)) = peer.session.transmit(lane, left.min(MAX_RUN)) else { return };

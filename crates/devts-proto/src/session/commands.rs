@@ -33,9 +33,13 @@ impl Session {
         body: &[u8],
         timeout: Duration,
     ) -> Result<RequestId, CallError> {
+        let lane = &self.outgoing[Lane::Calls as usize];
+        if lane.first_unsent() == lane.end() {
+            self.sent_requests.on_empty_lane(now);
+        }
         let len = message::put_request(&mut self.scratch, self.sent_requests.next_id(), ty, timeout) as u64;
         self.push_call(body)?;
-        // Remember where the timeout field is, so that `withdraw` can zero it while the request is unsent.
+        // Remember where the timeout field is, so that it can be lowered while the request is unsent.
         let fields_end = self.outgoing[Lane::Calls as usize].end() - body.len() as u64;
         Ok(self.sent_requests.add(now + timeout, fields_end - len..fields_end))
     }

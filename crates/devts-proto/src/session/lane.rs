@@ -217,8 +217,14 @@ impl SendBuffer {
         }
     }
 
-    /// Overwrites a varint with zero. Returns `false` if any part of it has already been transmitted.
-    pub(super) fn write_zero(&mut self, varint: Range<u64>) -> bool {
+    /// Returns the offset of the first byte that has never been transmitted.
+    pub(super) fn first_unsent(&self) -> u64 {
+        self.sent
+    }
+
+    /// Overwrites a varint with a value that is not greater. Returns `false` if any part of the varint has
+    /// already been transmitted.
+    pub(super) fn lower_varint(&mut self, varint: Range<u64>, value: u64) -> bool {
         if varint.start < self.sent {
             return false;
         }
@@ -228,7 +234,8 @@ impl SendBuffer {
             if let Chunk::Owned(bytes) = chunk {
                 // Use a padded encoding of the same length, so that all later offsets stay valid.
                 for at in varint.start.max(start)..varint.end.min(start + len) {
-                    bytes[(at - start) as usize] = if at + 1 < varint.end { 0x80 } else { 0 };
+                    let digit = (value >> (7 * (at - varint.start))) as u8 & 0x7f;
+                    bytes[(at - start) as usize] = if at + 1 < varint.end { digit | 0x80 } else { digit };
                 }
             }
             start += len;

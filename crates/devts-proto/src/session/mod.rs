@@ -278,7 +278,19 @@ impl Session {
     /// it has already expired when it reaches the peer.
     fn withdraw(&mut self, request: RequestId) -> bool {
         let remaining = self.sent_requests.remove(request);
-        remaining.is_some_and(|remaining| self.outgoing[Lane::Calls as usize].write_zero(remaining))
+        remaining.is_some_and(|remaining| self.outgoing[Lane::Calls as usize].lower_varint(remaining, 0))
+    }
+
+    /// Deducts the time that they have waited from the timeouts of the requests in the next `room` bytes.
+    /// Otherwise an overloaded peer would keep serving requests whose callers have given up.
+    pub(crate) fn update_timeouts(&mut self, now: Instant, room: usize) {
+        if self.sent_requests.may_have_waited(now) {
+            let lane = &mut self.outgoing[Lane::Calls as usize];
+            let next = lane.first_unsent()..lane.position().saturating_add(room as u64);
+            for (field, deadline) in self.sent_requests.timeouts_in(next) {
+                lane.lower_varint(field, u64::try_from(deadline.since(now).as_micros()).unwrap_or(u64::MAX));
+            }
+        }
     }
 
     /// Returns whether the reply to the peer's request depends on a handler of this node running. This is

@@ -5,6 +5,10 @@ use crate::id::RequestId;
 use crate::time::Instant;
 use alloc::vec::Vec;
 use core::ops::Range;
+use core::time::Duration;
+
+/// A shorter wait in the call lane is not deducted from the timeout of a request.
+const NEGLIGIBLE_WAIT: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
 struct PendingRequest {
@@ -18,6 +22,8 @@ struct PendingRequest {
 #[derive(Debug, Default)]
 pub(super) struct SentRequests {
     last: u64,
+    /// No request that has yet to be transmitted is older than this.
+    unsent_since: Instant,
     pending: SortedDeque<RequestId, PendingRequest>,
     deadlines: SortedDeque<(Instant, RequestId), ()>,
 }
@@ -38,6 +44,24 @@ impl SentRequests {
         self.pending.insert(id, PendingRequest { deadline, remaining });
         self.deadlines.insert((deadline, id), ());
         id
+    }
+
+    /// Notes that all calls so far have been transmitted.
+    pub(super) fn on_empty_lane(&mut self, now: Instant) {
+        self.unsent_since = now;
+    }
+
+    pub(super) fn may_have_waited(&self, now: Instant) -> bool {
+        !self.is_empty() && now >= self.unsent_since + NEGLIGIBLE_WAIT
+    }
+
+    /// Returns the timeout fields that start at these offsets of the call lane, each with its deadline.
+    pub(super) fn timeouts_in(&self, offsets: Range<u64>) -> impl Iterator<Item = (Range<u64>, Instant)> {
+        let Range { start, end } = offsets;
+        self.pending
+            .values_after(move |request| request.remaining.start < start)
+            .take_while(move |request| request.remaining.start < end)
+            .map(|request| (request.remaining.clone(), request.deadline))
     }
 
     /// Removes a request and returns the offsets of its timeout field, or `None` if it was not pending.

@@ -37,6 +37,11 @@ impl<K: Ord, V> SortedDeque<K, V> {
         self.0.front()
     }
 
+    /// Returns the values that follow those which satisfy `is_skipped`. The latter must form a prefix.
+    pub(super) fn values_after(&self, is_skipped: impl Fn(&V) -> bool) -> impl Iterator<Item = &V> {
+        self.0.range(self.0.partition_point(|(_, value)| is_skipped(value))..).map(|(_, value)| value)
+    }
+
     pub(super) fn get(&self, key: &K) -> Option<&V> {
         self.find(key).ok().map(|at| &self.0[at].1)
     }

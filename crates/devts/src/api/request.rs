@@ -9,6 +9,7 @@ use crate::node_core::outgoing::AnyEvent;
 use crate::node_core::{Core, OwnRequest, turn};
 use crate::queues::command::{CallKind, Command, Replied, Request as RequestCommand};
 use crate::queues::outbox::Refused;
+use crate::queues::overload::MIN_WAIT;
 use crate::sync::oneshot::{Receiver, oneshot};
 use crate::sync::scope::Scope;
 use crate::traces::request_scope;
@@ -72,7 +73,7 @@ pub enum RequestError {
         name: &'static str,
     },
     /// The peer is overloaded, has too many pending requests from this node, or is stopping. The handler did
-    /// not run.
+    /// not run. Outside of a turn, the error comes after a short pause, so that a retry loop does not spin.
     Busy {
         /// The receiver.
         to: NodeId,
@@ -341,8 +342,8 @@ struct PendingRequest<'a> {
     caller: WaitingCaller<'a>,
     /// Enforces the timeout until the engine takes over the request, and for requests to this node itself.
     timer: Option<BoxFuture<()>>,
-    /// The deadline, which is set on the first poll.
-    deadline: Option<Instant>,
+    /// The time of the first poll.
+    started: Option<Instant>,
     /// The `request` span. It is created on the first poll, so that `request(..).instrument(span)` sets its
     /// parent.
     scope: Option<Scope>,
@@ -351,6 +352,8 @@ struct PendingRequest<'a> {
 enum State {
     Unsent,
     Waiting(u64, Receiver<Replied>, Option<OwnRequest>),
+    /// The request fails with `Busy` when the timer expires.
+    Refused,
     Done,
 }
 
@@ -365,7 +368,7 @@ impl<'a> PendingRequest<'a> {
             state: State::Unsent,
             caller: WaitingCaller::new(core),
             timer: None,
-            deadline: None,
+            started: None,
             scope: None,
         }
     }
@@ -408,17 +411,17 @@ impl<'a> PendingRequest<'a> {
         event: &AnyEvent<'_>,
         cx: &mut Context<'_>,
     ) -> Poll<Result<(), RequestError>> {
-        let in_turn = turn::current(self.core).is_some_and(|mark| !mark.concurrent);
+        let in_turn = self.is_in_turn();
         if in_turn && self.to == self.core.node {
             return Poll::Ready(Err(RequestError::Deadlock { to: self.to, name: self.name }));
         }
         let (tx, rx) = oneshot();
         let call = self.core.next_call();
         let core = self.core;
-        let timeout = self.timeout;
-        let deadline =
-            *self.deadline.get_or_insert_with(|| Instant::from_origin(core.runtime.now()) + timeout);
-        let command = RequestCommand { call, deadline, in_turn, tx };
+        let started = *self.started.get_or_insert_with(|| Instant::from_origin(core.runtime.now()));
+        let deadline = started + self.timeout;
+        let started = (!self.is_background).then_some(started);
+        let command = RequestCommand { call, deadline, started, in_turn, tx };
         match self.core.call(self.to, event, &mut Some(CallKind::Request(command)), self.caller.caller(cx)) {
             Ok(()) => {
                 let own = (self.to == self.core.node).then(|| OwnRequest::new(self.core));
@@ -441,12 +444,16 @@ impl<'a> PendingRequest<'a> {
         if let Some(event) = event {
             ready!(self.poll_accepted(&event, cx))?;
         }
-        let State::Waiting(_, rx, own) = &mut self.state else { panic!("`Request` polled after completion") };
+        let State::Waiting(_, rx, own) = &mut self.state else { return self.poll_pause(cx) };
         // The engine enforces the timeout once it has the request. With a journal, the request may first wait
         // for an fsync, and our own timer has to cover that time.
         let is_own = own.is_some();
         let engine_has_timer = !is_own && (self.core.log.is_none() || rx.has_begun());
         match rx.poll_unpin(cx) {
+            Poll::Ready(Some(Err(Failure::Busy))) => {
+                self.begin_pause();
+                self.poll_pause(cx)
+            }
             Poll::Ready(reply) => {
                 self.state = State::Done;
                 Poll::Ready(self.reply(reply))
@@ -466,6 +473,29 @@ impl<'a> PendingRequest<'a> {
                 }
             }
         }
+    }
+
+    /// Delays a refusal that has come at once. A turn is not delayed, because that would block its node.
+    #[cold]
+    fn begin_pause(&mut self) {
+        let waited = Instant::from_origin(self.core.runtime.now()).since(self.started.unwrap_or_default());
+        let pause = MIN_WAIT.min(self.timeout / 10).saturating_sub(waited);
+        self.timer = (!pause.is_zero() && !self.is_in_turn()).then(|| self.core.runtime.sleep(pause));
+        self.state = State::Refused;
+    }
+
+    #[cold]
+    fn poll_pause(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, RequestError>> {
+        assert!(matches!(self.state, State::Refused), "`Request` polled after completion");
+        if let Some(timer) = &mut self.timer {
+            ready!(timer.poll_unpin(cx));
+        }
+        self.state = State::Done;
+        Poll::Ready(self.reply(Some(Err(Failure::Busy))))
+    }
+
+    fn is_in_turn(&self) -> bool {
+        turn::current(self.core).is_some_and(|mark| !mark.concurrent)
     }
 
     fn reply(&self, reply: Option<Replied>) -> Result<Bytes, RequestError> {

@@ -165,7 +165,7 @@ pub struct NodeCounters {
     pub untrusted: u64,
     /// Handlers, hooks and closures that were logged as slow.
     pub slow_turns: u64,
-    /// Requests that were refused with `Busy` because the handlers were overloaded.
+    /// Requests that were refused with `Busy` because the handlers, or the way to a peer, were overloaded.
     pub overloaded: u64,
 }
 

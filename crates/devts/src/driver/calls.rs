@@ -4,6 +4,7 @@
 use crate::queues::command::{CallKind, Receipt, Replied, Request};
 use crate::queues::endpoint::{Endpoint, Opening};
 use crate::queues::outbox::OVERHEAD;
+use crate::queues::overload::{Overload, Waiting};
 use crate::sync::oneshot::Sender;
 use bytes::Bytes;
 use devts_proto::engine::{CallError, ChannelEnd, Engine, RequestArgs, RequestError, Undeliverable};
@@ -20,6 +21,10 @@ const KEPT_REQUESTS: usize = 64;
 pub(super) struct Calls {
     /// For each peer, the calls that are waiting for capacity in its session, in order.
     parked: SortedMap<NodeId, VecDeque<Parked>>,
+    /// The peers for which requests have been parked.
+    congestion: SortedMap<NodeId, Congestion>,
+    /// The receiver of each parked request that was refused, until that is reported.
+    pub(super) overloaded: Vec<NodeId>,
     /// A lower bound on the deadlines of the parked requests.
     next_deadline: Instant,
     /// The peers whose sessions have free capacity again.
@@ -54,6 +59,23 @@ struct Parked {
     kind: CallKind,
     /// The deadline of a request. `Instant::NEVER` for other calls.
     deadline: Instant,
+}
+
+/// Judges the parked requests of one peer. The peer cannot, because it does not see how long they wait.
+#[derive(Debug, Default)]
+struct Congestion {
+    overload: Overload,
+    /// How often the session has had capacity again.
+    served: u64,
+}
+
+impl Congestion {
+    fn must_refuse(&mut self, request: &Request, now: Instant) -> bool {
+        request.started.is_some_and(|started| {
+            let waiting = Waiting { waited: now.since(started), timeout: request.deadline.since(started) };
+            self.overload.must_refuse(waiting, self.served, now.since_origin())
+        })
+    }
 }
 
 #[derive(Debug)]
@@ -119,6 +141,7 @@ impl Calls {
 
     fn retry_to(&mut self, engine: &mut Engine, now: Instant, to: NodeId) {
         let Some(mut parked) = self.parked.remove(&to) else { return };
+        self.congestion.entry(to).or_default().served += 1;
         while let Some(Parked { ty, body, kind, deadline }) = parked.pop_front() {
             let args = Args { to, ty, body: &body, deadline };
             if let Some(kind) = self.offer(engine, now, args, kind) {
@@ -197,7 +220,10 @@ impl Calls {
         let Args { to, ty, body, deadline } = args;
         let timeout = deadline.since(now);
         let request_args = RequestArgs { in_turn: request.in_turn, ..RequestArgs::new(ty, body, timeout) };
-        let result = if timeout.is_zero() {
+        let result = if self.congestion.get_mut(&to).is_some_and(|peer| peer.must_refuse(&request, now)) {
+            self.overloaded.push(to);
+            Err(RequestError::Busy)
+        } else if timeout.is_zero() {
             Err(RequestError::Unreachable)
         } else {
             Ok(engine.request(now, to, request_args))
@@ -258,6 +284,7 @@ impl Calls {
     /// Frees the empty request queues. Called when the membership changes.
     pub(super) fn forget_idle(&mut self) {
         self.requests.retain(|_, requests| !requests.is_empty());
+        self.congestion.retain(|to, _| self.requests.contains_key(to));
     }
 
     pub(super) fn acknowledged(&mut self, receipt: u64, result: Receipt) {

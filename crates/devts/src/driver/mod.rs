@@ -142,6 +142,8 @@ pub(crate) struct Driver {
     startup_wait: Option<StartupWait>,
     stopping: Option<Stopping>,
     watchdog: Watchdog,
+    /// The engine's count of requests beyond the limit of a peer, at the last periodic check.
+    requests_busy: u64,
     /// What this node announces, unless a turn hangs.
     availability: Availability,
     isolation: Isolation,
@@ -244,6 +246,7 @@ impl Driver {
             startup_wait: None,
             stopping: None,
             watchdog: Watchdog::default(),
+            requests_busy: 0,
             availability: Availability::Available,
             isolation: Isolation::default(),
             reunion: Reunion::default(),
@@ -319,6 +322,7 @@ impl Driver {
         self.log_survivors(now);
         self.note_ended(now);
         self.report_usage();
+        self.report_excess_requests();
         self.core.log_repeated();
     }
 

@@ -85,6 +85,9 @@ impl Driver {
             self.awaits_dial_back = false;
             self.core.dialled_back(Ok(())); // a failure would have been an output
         }
+        while let Some(peer) = self.calls.overloaded.pop() {
+            self.core.report_overload_of(peer);
+        }
         for (to, ty, why) in std::mem::take(&mut self.calls.failed) {
             self.undeliverable(to, ty, why);
         }

@@ -8,6 +8,14 @@ use crate::sync::lock;
 const MAX_PEER_CHANNELS: u64 = 1024;
 
 impl Driver {
+    /// With quick handlers, a peer reaches its limit of open requests long before any of them is late.
+    pub(super) fn report_excess_requests(&mut self) {
+        let count = self.engine.counters().requests_busy;
+        if std::mem::replace(&mut self.requests_busy, count) != count && self.stopping.is_none() {
+            self.core.log_overload();
+        }
+    }
+
     pub(super) fn report_usage(&self) {
         let core = &self.core;
         let connections = self.links.len() + self.core.closing_streams.count();

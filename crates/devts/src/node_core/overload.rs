@@ -2,14 +2,10 @@
 
 use crate::node_core::Core;
 use crate::queues::mailbox::RequestTimes;
-use crate::queues::overload::Waiting;
+use crate::queues::overload::{MIN_WAIT, Waiting};
 use crate::sync::lock;
-use devts_proto::Instant;
+use devts_proto::{Instant, NodeId};
 use log::Level;
-use std::time::Duration;
-
-/// A request that has waited less than this is never refused, and needs no closer look.
-const MIN_WAIT: Duration = Duration::from_millis(10);
 
 const OVERLOADED: &str = "this node is overloaded: it gets more requests than its handlers can serve, and \
     refuses the excess with `Busy`. Add instances, or move slow work out of the handlers";
@@ -30,8 +26,22 @@ impl Core {
             lock(&self.overload).must_refuse(request, served, now.since_origin()) && now < deadline;
         if is_refused {
             self.counted().overloaded += 1;
-            self.log_problem(Level::Warn, "devts::node", "overloaded", OVERLOADED);
+            self.log_overload();
         }
         is_refused
+    }
+
+    pub(crate) fn log_overload(&self) {
+        self.log_problem(Level::Warn, "devts::node", "overloaded", OVERLOADED);
+    }
+
+    /// Reports a request that this node has refused on behalf of a peer, before sending it.
+    pub(crate) fn report_overload_of(&self, peer: NodeId) {
+        self.counted().overloaded += 1;
+        let text = format!(
+            "node {peer} or the link to it is overloaded, so this node refuses the excess of its requests with \
+             `Busy`. Send fewer or smaller requests"
+        );
+        self.log_problem(Level::Warn, "devts::node", "overloaded peer", text);
     }
 }

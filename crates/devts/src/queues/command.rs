@@ -45,6 +45,8 @@ pub(crate) struct Request {
     /// The call id, unique within this node. Used by [`Command::Cancel`].
     pub(crate) call: u64,
     pub(crate) deadline: Instant,
+    /// When the caller has started to wait. `None` for a background request, which no overload refuses.
+    pub(crate) started: Option<Instant>,
     /// Whether the request was made by a handler, hook or closure, which blocks dispatch until the reply
     /// arrives.
     pub(crate) in_turn: bool,

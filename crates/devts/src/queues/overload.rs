@@ -5,8 +5,8 @@
 //! the calls behind one slow call.
 //!
 //! A call is *late* once three quarters of its timeout have passed. A queue is *overloaded* if calls keep
-//! being late although it keeps serving. A call is then late after a tenth of its timeout, and is refused.
-//! That keeps the queue short, and is still a pause for a caller that retries at once.
+//! being late although it keeps serving. It then refuses the calls that have waited for a tenth of their
+//! timeout. That keeps the queue short, and is still a pause for a caller that retries at once.
 //!
 //! Calls with very different timeouts are judged apart, so that impatient callers cost patient ones nothing.
 
@@ -15,6 +15,9 @@ use std::time::Duration;
 
 /// How often calls must have been late, with a served one in between, before the queue is overloaded.
 const ROUNDS: u32 = 4;
+
+/// No request fails with `Busy` sooner than this, so that a caller which retries at once does not spin.
+pub(crate) const MIN_WAIT: Duration = Duration::from_millis(10);
 
 /// A call that is waiting in a queue.
 #[derive(Clone, Copy, Debug)]
@@ -28,11 +31,16 @@ pub struct Waiting {
 impl Waiting {
     /// Returns whether the call might no longer complete in time if it started now.
     pub fn is_late(self) -> bool {
-        self.waited >= self.timeout - self.timeout / 4
+        self.time_until_late().is_zero()
+    }
+
+    /// Returns how much longer the call can wait before it [is late](Waiting::is_late).
+    pub fn time_until_late(self) -> Duration {
+        (self.timeout - self.timeout / 4).saturating_sub(self.waited)
     }
 
     /// Returns whether the call has waited so little that no queue refuses it.
-    pub fn is_recent(self) -> bool {
+    fn is_recent(self) -> bool {
         self.waited < self.timeout / 10
     }
 }
@@ -48,7 +56,7 @@ struct Lateness {
     counts_from: Duration,
     /// When it ends, unless there is another round.
     ends_at: Duration,
-    /// When a call was last late.
+    /// When a call was last late or refused.
     last_late: Duration,
     rounds: u32,
     /// The queue's count of served calls in the last round.

@@ -50,7 +50,7 @@ pub(crate) fn current_span() -> Option<Span> {
 
 /// The span in which work was requested. It stays open at least as long as this value exists.
 #[derive(Debug, Default)]
-pub(crate) struct Scope {
+pub struct Scope {
     #[cfg(feature = "tracing")]
     span: Option<Span>,
 }
@@ -58,7 +58,7 @@ pub(crate) struct Scope {
 impl Scope {
     /// Captures the current span.
     #[inline]
-    pub(crate) fn current() -> Scope {
+    pub fn current() -> Scope {
         Scope {
             #[cfg(feature = "tracing")]
             span: current_span(),
@@ -85,7 +85,7 @@ impl Scope {
 
     /// Runs `work` in the span, if there is one.
     #[inline]
-    pub(crate) fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
+    pub fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
         #[cfg(feature = "tracing")]
         let _entered = self.span.as_ref().map(Span::enter);
         work()

@@ -30,7 +30,7 @@ mod feed;
 mod journal_time;
 mod logging;
 mod old_names;
-mod requests;
+pub(crate) mod requests;
 mod schema;
 mod seeds;
 mod shared_reader;

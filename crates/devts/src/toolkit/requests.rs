@@ -287,19 +287,19 @@ impl Route {
         owner.or_else(|| self.target.is_own_kind().then(|| cluster.id()))
     }
 
-    fn is_leaving(&self, node: NodeId) -> bool {
-        let cluster = &self.target.cluster;
-        cluster.view().member(node).is_none_or(|member| cluster.core.picks.is_stopping(member.life()))
-    }
-
     fn should_retry(&self, error: &RequestError, remaining: Duration) -> bool {
         use RequestError::{Busy, NoMemberOfKind, NotMember, PeerDown, PeerRestarted};
         match error {
             // A later attempt would probably time out in the owner's queue, and leave the outcome open.
-            Busy { to } => remaining >= self.target.timeout / 2 || self.is_leaving(*to),
+            Busy { to } => remaining >= self.target.timeout / 2 || is_leaving(&self.target.cluster, *to),
             NotMember { .. } | NoMemberOfKind { .. } => true,
             PeerDown { .. } | PeerRestarted { .. } => self.is_idempotent,
             _ => false,
         }
     }
+}
+
+/// Returns whether a node is stopping or gone. Its `Busy` then says nothing about its load.
+pub fn is_leaving(cluster: &Cluster, node: NodeId) -> bool {
+    cluster.view().member(node).is_none_or(|member| cluster.core.picks.is_stopping(member.life()))
 }

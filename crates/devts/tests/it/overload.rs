@@ -13,13 +13,18 @@ const SECOND: Duration = Duration::from_secs(1);
 const CAPACITY: u32 = 50;
 
 /// Keeps the node busy for this long.
-#[derive(Serialize, Deserialize, Event)]
+#[derive(Clone, Serialize, Deserialize, Event)]
 #[event("worker.work", reply = ())]
 struct Work(Duration);
 
 #[derive(Serialize, Deserialize, Event)]
 #[event("worker.ping", reply = (), background)]
 struct Ping;
+
+/// Takes a node as long as its capacity allows.
+#[derive(Serialize, Deserialize, Event)]
+#[event("worker.upload", reply = ())]
+struct Upload(String);
 
 struct Worker;
 
@@ -28,6 +33,10 @@ impl Node for Worker {
     #[on]
     async fn work(&mut self, Work(time): Work, cx: &mut Context<Self>) {
         cx.sleep(time).await;
+    }
+    #[on]
+    async fn upload(&mut self, _: Upload, cx: &mut Context<Self>) {
+        cx.sleep(SECOND / CAPACITY).await;
     }
     #[on]
     fn ping(&mut self, _: Ping) {}
@@ -55,6 +64,22 @@ fn outcome(result: Result<(), RequestError>) -> Outcome {
     }
 }
 
+/// Offers `factor` times the capacity for 30 s, and then a light load.
+async fn assert_survives_rush(world: &World, factor: u32, request: impl AsyncFn(usize) -> Outcome) {
+    let calls = offer(world, &[(factor * CAPACITY, 30), (CAPACITY / 2, 15)], request).await;
+    let served = calls.served_in(0..30);
+    let [busy, unknown, other] =
+        [Outcome::Busy, Outcome::Unknown, Outcome::OtherError].map(|outcome| calls.count(outcome));
+    let summary =
+        format!("at {factor} times: {served} served, {busy} busy, {unknown} unknown, {other} other");
+    assert!(served >= 30 * CAPACITY as usize * 9 / 10, "{summary}");
+    assert!(unknown < calls.0.len() / 100 && other == 0, "{summary}");
+    assert!(calls.slowest_from(40) < SECOND / 10, "{summary}");
+    for call in calls.0.iter().filter(|call| call.outcome == Outcome::Busy) {
+        assert!(call.during.end - call.during.start >= SECOND / 100, "{call:?} had no pause");
+    }
+}
+
 #[test]
 fn overloaded_node_serves_what_it_can_and_refuses_the_rest() {
     // The first node is the one that is overloaded, so it also sends requests to itself.
@@ -64,21 +89,34 @@ fn overloaded_node_serves_what_it_can_and_refuses_the_rest() {
             let request = async |number: usize| {
                 outcome(senders[number % senders.len()].request(nodes[0].id(), Work(SECOND / CAPACITY)).await)
             };
-            let calls = offer(world, &[(factor * CAPACITY, 30), (CAPACITY / 2, 10)], request).await;
-            let case = format!("{factor} times the capacity from {callers:?}");
+            assert_survives_rush(world, factor, request).await;
             assert!(
-                calls.served_in(0..30) >= 30 * CAPACITY as usize * 9 / 10,
-                "{case}: {}",
-                calls.served_in(0..30)
+                nodes[0].stats().await.unwrap().counted.overloaded > 0,
+                "{factor} times from {callers:?}"
             );
-            assert!(
-                calls.count(Outcome::Unknown) < calls.0.len() / 100,
-                "{case}: {}",
-                calls.count(Outcome::Unknown)
-            );
-            assert_eq!(calls.count(Outcome::OtherError), 0, "{case}");
-            assert!(calls.slowest_from(35) < SECOND / 10, "{case}");
-            assert!(nodes[0].stats().await.unwrap().counted.overloaded > 0, "{case}");
+        });
+    }
+}
+
+#[test]
+fn overloaded_owner_serves_what_it_can_despite_the_retries() {
+    for factor in [2, 10] {
+        with_workers(async |world, nodes| {
+            let request = async |number: usize| {
+                outcome(nodes[number % 3].request_owner("worker", "key", Work(SECOND / CAPACITY)).await)
+            };
+            assert_survives_rush(world, factor, request).await;
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn large_requests_that_queue_at_their_sender_are_refused_too() {
+    for (factor, len) in [(2, 30_000), (2, 100_000), (10, 100_000)] {
+        with_workers(async |world, nodes| {
+            let request = async |_| outcome(nodes[1].request(nodes[0].id(), Upload("x".repeat(len))).await);
+            assert_survives_rush(world, factor, request).await;
         });
     }
 }

@@ -1,6 +1,7 @@
 //! Takes an operation to the owner of its bucket, also during a hand-over. This runs in the caller's task.
 
 use super::events::{Apply, Check, Operation, Outcome, Verdict};
+use devts::__private::is_leaving;
 use devts::errors::RequestError;
 use devts::membership::GUEST;
 use devts::toolkit::Backoff;
@@ -40,6 +41,10 @@ pub(super) fn is_transient(error: &RequestError) -> bool {
     )
 }
 
+pub(super) fn is_overload(error: &RequestError, cluster: &Cluster) -> bool {
+    matches!(error, RequestError::Busy { to } if !is_leaving(cluster, *to))
+}
+
 pub(super) struct Route {
     pub(super) cluster: Cluster,
     /// The kind of the hubs that own the keys.
@@ -68,6 +73,10 @@ impl Route {
                     Ok(Outcome::Redirected(owner)) => {
                         redirect = Some(owner);
                         Busy { to: hub }
+                    }
+                    // A later attempt would probably time out in the owner's queue.
+                    Err(error) if elapsed() > self.timeout / 2 && is_overload(&error, &self.cluster) => {
+                        return Err(error);
                     }
                     Err(error) => error,
                 },

@@ -7,7 +7,7 @@
 
 use super::batches::Batches;
 use super::events::{BucketId, Check, Operation, Verdict};
-use super::route::{Bypassed, Route, is_transient};
+use super::route::{Bypassed, Route, is_overload, is_transient};
 use super::state::RateLimits;
 use devts::errors::RequestError;
 use devts::membership::GUEST;
@@ -74,7 +74,8 @@ impl Shortcut {
                 match self.batches.send(cluster, owner, (bucket.clone(), operation), timeout).await {
                     Ok(Some(verdict)) => return Ok(verdict),
                     Ok(None) => {}
-                    Err(error) if is_transient(&error) => {}
+                    // Retrying each operation of a refused batch on its own would multiply the load.
+                    Err(error) if is_transient(&error) && !is_overload(&error, cluster) => {}
                     Err(error) => return Err(error),
                 }
             }

@@ -102,6 +102,7 @@ fn remote_error(error: &RequestError, may_be_queued: bool) -> QueueError {
         {
             QueueError::Store(StoreError::NotYet { node: *to })
         }
+        RequestError::Busy { .. } => QueueError::Store(StoreError::Busy),
         error => QueueError::Remote { reason: error.to_string(), may_be_queued },
     }
 }
