@@ -78,7 +78,7 @@ impl Member {
     /// Takes the measurements of the peers that have responded to a poll, and this node's writes before it.
     ///
     /// Non-voters count only for each other, because they may all be behind one slow link. A silent peer
-    /// counts as unwell, except for the leader, whose response waits behind its entries on such a link.
+    /// counts as stuck, except for the leader, whose response waits behind its entries on such a link.
     pub(super) fn compare_health(
         &mut self,
         measurements_of: impl Fn(DiskId) -> Option<Measurements>,

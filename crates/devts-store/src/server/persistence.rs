@@ -35,9 +35,10 @@ impl Server {
     }
 
     fn poll_journal_write(&mut self, cx: &mut Cx) {
-        self.as_member(cx, |member, common, cx| match member.journal_write.take_output() {
-            Some(written) => member.on_written(written, common, cx),
-            None => Ok(()),
+        self.as_member(cx, |member, common, cx| {
+            let woken_at = member.journal_write.woken_at();
+            let Some(written) = member.journal_write.take_output() else { return Ok(()) };
+            member.on_written(written, woken_at, common, cx)
         });
     }
 }
@@ -102,7 +103,13 @@ impl Member {
         self.journal_write = Polled::start(cx, written, Server::poll_journal_write);
     }
 
-    fn on_written(&mut self, written: JournalWrite, common: &mut Common, cx: &mut Cx) -> Result<(), Fault> {
+    fn on_written(
+        &mut self,
+        written: JournalWrite,
+        woken_at: Option<Duration>,
+        common: &mut Common,
+        cx: &mut Cx,
+    ) -> Result<(), Fault> {
         let JournalWrite { result, effects } = written;
         match result {
             Ok(Some(checkpoint)) => self.write_checkpoint(checkpoint, cx),
@@ -118,7 +125,9 @@ impl Member {
             common.latencies.fsync.record(time);
             // A node that catches up writes far more at once than its peers.
             if common.readiness.has_caught_up() && !self.replica.is_missing_commits() {
-                self.judge.on_write(time);
+                // The wait for this turn is not the fault of the disk.
+                let waited = woken_at.map_or(Duration::ZERO, |at| cx.now().saturating_sub(at));
+                self.judge.on_write(time.saturating_sub(waited));
             }
         }
         self.journal_state = JournalState::Idle;

@@ -6,22 +6,26 @@
 
 use super::Server;
 use super::context::{Cx, Handle};
+use crate::support::sync::lock;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use std::fmt;
-use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Wake};
+use std::time::Duration;
 
 /// At most one running future. Dropping it discards the result.
-pub(super) struct Polled<T>(Option<(BoxFuture<'static, T>, Waker)>);
+pub(super) struct Polled<T>(Option<(BoxFuture<'static, T>, Arc<TurnWaker>)>);
 
 struct TurnWaker {
     node: Handle,
     turn: fn(&mut Server, &mut Cx),
+    woken_at: Mutex<Option<Duration>>,
 }
 
 impl Wake for TurnWaker {
     fn wake(self: Arc<Self>) {
+        *lock(&self.woken_at) = Some(self.node.now());
         self.node.post(self.turn);
     }
 }
@@ -34,19 +38,24 @@ impl<T: Send + 'static> Polled<T> {
         future: impl Future<Output = T> + Send + 'static,
         turn: fn(&mut Server, &mut Cx),
     ) -> Polled<T> {
-        let waker = Waker::from(Arc::new(TurnWaker { node: cx.handle(), turn }));
+        let waker = Arc::new(TurnWaker { node: cx.handle(), turn, woken_at: Mutex::default() });
         let mut future = future.boxed();
-        if let Poll::Ready(output) = future.poll_unpin(&mut Context::from_waker(&waker)) {
+        if let Poll::Ready(output) = future.poll_unpin(&mut Context::from_waker(&waker.clone().into())) {
             future = ready(output).boxed();
             waker.wake_by_ref();
         }
         Polled(Some((future, waker)))
     }
 
+    /// Returns when the future last queued a turn. A busy node runs that turn much later.
+    pub(super) fn woken_at(&self) -> Option<Duration> {
+        *lock(&self.0.as_ref()?.1.woken_at)
+    }
+
     /// Returns the output once, if the future has completed.
     pub(super) fn take_output(&mut self) -> Option<T> {
         let (mut future, waker) = self.0.take()?;
-        match future.poll_unpin(&mut Context::from_waker(&waker)) {
+        match future.poll_unpin(&mut Context::from_waker(&waker.clone().into())) {
             Poll::Ready(output) => Some(output),
             Poll::Pending => {
                 self.0 = Some((future, waker));

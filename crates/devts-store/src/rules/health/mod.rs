@@ -60,11 +60,11 @@ pub(crate) enum Verdict {
 /// What a node tells its peers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Measurements {
-    /// The index that its state machine has applied, unless the node is no example to follow at the moment.
+    /// The index that its state machine has applied, unless the node stands still or is unable itself.
     pub(crate) progress: Option<u64>,
     /// The longest recent time from the commit of an entry to applying it.
     pub(crate) delay: Duration,
-    /// The average time of its recent writes to the journal, unless it has a verdict itself.
+    /// How long a write to its journal takes without noise, unless it has a verdict itself.
     pub(crate) write_time: Option<Duration>,
 }
 
@@ -128,8 +128,9 @@ pub(crate) struct Judge {
     waiting_since: Option<Duration>,
     /// The entry whose delay is being timed, and when it was committed.
     probe: Option<(u64, Duration)>,
-    /// The longest recent delay, and when it was measured.
-    peak_delay: (Duration, Duration),
+    /// The longest recent delay.
+    peak_delay: Duration,
+    peak_measured_at: Duration,
     /// The delay beyond which this node is much slower than its peers.
     tolerable_delay: Duration,
     /// Since when the node has been holding back its callers with such a delay.
@@ -140,7 +141,9 @@ pub(crate) struct Judge {
     peers_were_well_at: Option<Duration>,
     unable: Suspension,
 
-    write_time: Option<Duration>,
+    average_write: Option<Duration>,
+    /// The fastest write before the latest poll that followed any.
+    fastest_write: Option<Duration>,
     writes: Option<Writes>,
     /// Since when all writes have been slow, and their number.
     slow_writes: Option<(Duration, u32)>,
@@ -170,23 +173,30 @@ impl Judge {
     }
 
     pub(crate) fn measurements(&self, now: Duration) -> Measurements {
-        let is_example = !self.stands_still(now) && self.verdict(now) != Verdict::Unable;
+        let keeps_up = !self.stands_still(now) && self.verdict(now) != Verdict::Unable;
         Measurements {
-            progress: is_example.then_some(self.applied),
-            delay: self.peak_delay.0,
-            write_time: self.write_time.filter(|_| self.verdict(now) == Verdict::Healthy),
+            progress: keeps_up.then_some(self.applied),
+            delay: self.peak_delay,
+            write_time: self.write_time().filter(|_| self.verdict(now) == Verdict::Healthy),
         }
     }
 
+    /// A busy processor lifts the average, which would hide a slow disk of a peer. The fastest write alone may
+    /// be a small one among large ones, which would make a healthy peer look slow.
+    fn write_time(&self) -> Option<Duration> {
+        let average = self.average_write?;
+        Some(self.fastest_write.unwrap_or(average).clamp(average / 2, average))
+    }
+
     pub(crate) fn on_write(&mut self, time: Duration) {
-        self.write_time = Some(self.write_time.map_or(time, |average| (average * 3 + time) / 4));
+        self.average_write = Some(self.average_write.map_or(time, |average| (average * 3 + time) / 4));
         let writes = self.writes.get_or_insert(Writes { count: 0, fastest: time });
         *writes = Writes { count: writes.count.saturating_add(1), fastest: writes.fastest.min(time) };
     }
 
     /// Returns the writes since the last call, for the next [`Poll`].
     pub(crate) fn take_writes(&mut self) -> Option<Writes> {
-        self.writes.take()
+        self.writes.take().inspect(|writes| self.fastest_write = Some(writes.fastest))
     }
 
     pub(crate) fn observe(
@@ -207,9 +217,9 @@ impl Judge {
     /// Returns the present delay. One entry at a time is timed.
     fn time_delay(&mut self, committed: u64, now: Duration) -> Duration {
         let delay = self.probe.map_or(Duration::ZERO, |(_, since)| now - since);
-        let (peak, measured_at) = self.peak_delay;
-        if delay >= peak || now >= measured_at + PEAK_TTL {
-            self.peak_delay = (delay, now);
+        if delay >= self.peak_delay || now >= self.peak_measured_at + PEAK_TTL {
+            self.peak_delay = delay;
+            self.peak_measured_at = now;
         }
         self.probe.take_if(|(index, _)| *index <= self.applied);
         if committed > self.applied {
@@ -243,12 +253,12 @@ impl Judge {
             return;
         };
         self.peers_were_well_at = Some(now);
-        let examples = poll.peers.iter().filter(|(peer, _)| peer.progress.is_some());
-        let delay_of_peers = examples.map(|(peer, _)| peer.delay).max().unwrap_or_default();
+        let progressing = poll.peers.iter().filter(|(peer, _)| peer.progress.is_some());
+        let delay_of_peers = progressing.map(|(peer, _)| peer.delay).max().unwrap_or_default();
         self.tolerable_delay = HARMLESS_DELAY.max(delay_of_peers.saturating_mul(FACTOR));
         self.add_target(index, now);
 
-        let is_holding = poll.is_holding && self.peak_delay.0 > self.tolerable_delay;
+        let is_holding = poll.is_holding && self.peak_delay > self.tolerable_delay;
         self.holding_since = is_holding.then(|| self.holding_since.unwrap_or(now));
         let has_lasted = |since: Duration| now >= since + BEHIND_FOR;
         let behind = self.behind.as_mut().filter(|behind| has_lasted(behind.since));

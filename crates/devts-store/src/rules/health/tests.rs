@@ -114,3 +114,14 @@ fn disk_is_not_slow_if_that_is_noise_or_goes_unnoticed_or_a_quorum_is_no_faster(
     assert_eq!(slow([&|_| Some(200), &|_| Some(100), &|_| Some(2)]), only_first([]));
     assert_eq!(slow([&all_at_once; 3]), only_first([]));
 }
+
+#[test]
+fn noise_counts_only_half_in_the_write_time_that_peers_compare_with() {
+    let reported = |millis: [u64; 2]| {
+        let mut judge = Judge::default();
+        millis.map(Duration::from_millis).into_iter().for_each(|time| judge.on_write(time));
+        judge.take_writes();
+        judge.measurements(Duration::ZERO).write_time.unwrap().as_millis()
+    };
+    assert_eq!([[10, 10], [2, 34]].map(reported), [10, 5]);
+}
