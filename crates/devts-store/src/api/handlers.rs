@@ -5,7 +5,7 @@
 
 use crate::raft::message::{
     ClientRequest, ClientResponse, FollowerQuery, Hello, Introduction, LeadershipQuery, NewerLogQuery,
-    ProposalPosition, ProposeInTerm, Refusal, WaitForApplied,
+    ProposalPosition, ProposeInTerm, Refusal,
 };
 use crate::raft::placement::Placement;
 use crate::remote::backup::{BackupRequest, StaleBackupRequest};
@@ -84,7 +84,6 @@ fn calls_of_replicas(table: &mut Table) {
             writers.placed(id, at, applied);
         }
     });
-    table.on_deferred(|server, WaitForApplied(index), reply, _| server.wait_until_applied(index, reply));
 }
 
 fn calls_of_remote_stores(table: &mut Table) {

@@ -4,6 +4,7 @@ use super::Client;
 use crate::error::StoreError;
 use crate::server::Server;
 use crate::server::context::Cx;
+use crate::server::reads::read::{Freshness, Priority};
 use futures_util::future::BoxFuture;
 
 impl Client {
@@ -15,12 +16,13 @@ impl Client {
                 let last = server.map_at(0).map_or(0, |map| map.machine.last());
                 server.wait_for_command(last)
             };
-            let mut applied = self.read_linearizable(wait_for_last_command).await?;
+            let mut applied =
+                self.read_replica(Freshness::Linearizable, Priority::Ordinary, wait_for_last_command).await?;
             if let Some(outcome) = applied.try_recv().map_err(|_| StoreError::Stopped)? {
                 return outcome.map(drop);
             }
             self.node.with(Server::advance).await?; // a follower may be gathering the commands
-            match self.node.with_timeout(deadline.saturating_sub(self.node.now()), applied).await {
+            match self.node.with_timeout(self.time_until(deadline), applied).await {
                 Ok(applied) => applied.unwrap_or(Err(StoreError::Stopped)).map(drop),
                 Err(_) => Err(self.node.with(|server, _| server.machine_timeout()).await?),
             }

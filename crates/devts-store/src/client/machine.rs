@@ -1,12 +1,13 @@
 //! Commands and reads of the state machine.
 
-use super::{Client, RETRY};
+use super::Client;
 use crate::error::StoreError;
 use crate::machine::callers::inbox::{Outcome, Request};
 use crate::machine::erased::AnyMachine;
 use crate::machine::observers::{Observer, Scope};
 use crate::server::Server;
-use crate::server::context::Cx;
+use crate::server::reads::read::Freshness::{Any, Linearizable, Monotonic};
+use crate::server::reads::read::Priority::{Ordinary, Urgent};
 use crate::support::logging::warn_throttled;
 use bytes::Bytes;
 use devts::__private::ErasedFuture;
@@ -69,7 +70,8 @@ impl Client {
         let timeout = self.call_timeout;
         let deadline = self.node.now() + timeout;
         let (reply, outcome) = oneshot::channel();
-        if let Some(arrivals) = self.inbox.push(Request { command, makes_room, timeout, deadline, reply }) {
+        if let Some(arrivals) = self.commands.push(Request { command, makes_room, timeout, deadline, reply })
+        {
             // The turn serves all callers that follow, so it does not belong to the trace of this one.
             devts::traces::untraced(|| self.node.post(|server, cx| server.on_arrivals(arrivals, cx)));
         }
@@ -106,8 +108,7 @@ impl Client {
     #[inline(never)]
     pub(crate) fn store_id(&self) -> ErasedFuture<'_, Result<u64, StoreError>> {
         ErasedFuture::new(async move {
-            let deadline = self.node().now() + self.call_timeout;
-            self.read_at(1, deadline, |server| server.store_id()).await?.ok_or(StoreError::NoMajority)
+            self.read_replica(Any, Urgent, |server| server.store_id()).await?.ok_or(StoreError::NoMajority)
         })
     }
 
@@ -117,18 +118,7 @@ impl Client {
         T: Send + 'static,
         F: FnOnce(&dyn AnyMachine) -> T + Send + 'static,
     {
-        let highest_seen = self
-            .node()
-            .with(|server, _| server.machine().verifier().map(|check| check.highest_seen()))
-            .await?;
-        let read = move |server: &mut Server| {
-            let applied = server.applied();
-            if let (Some(check), Some(highest_seen)) = (server.machine().verifier(), highest_seen) {
-                check.read(highest_seen, applied);
-            }
-            server.machine().read(read)
-        };
-        self.read_linearizable(read).await?
+        self.read_replica(Linearizable, Ordinary, |server| server.machine().read(read)).await?
     }
 
     /// Reads the local state, which may be stale.
@@ -137,7 +127,7 @@ impl Client {
         T: Send + 'static,
         F: FnOnce(&dyn AnyMachine) -> T + Send + 'static,
     {
-        self.read_monotonic(|server| server.machine().read(read)).await?
+        self.read_replica(Monotonic, Ordinary, |server| server.machine().read(read)).await?
     }
 
     /// Streams the distinct values of a projection of the local state.
@@ -158,28 +148,6 @@ impl Client {
             server.machine().add_observer(scope, Box::new(Projection { closure, last: Some(last), values }));
             Ok(feed)
         };
-        self.read_monotonic(observe).await?
-    }
-
-    /// Reads the local state, once it is at least as recent as any state that was read before. After a disk
-    /// error, the replica restarts from its last checkpoint and is behind for a while. The state of a
-    /// superseded store is never read.
-    async fn read_monotonic<T, F>(&self, closure: F) -> Result<T, StoreError>
-    where
-        T: Send + 'static,
-        F: FnOnce(&mut Server) -> T + Send + 'static,
-    {
-        let deadline = self.node().now() + self.call_timeout;
-        loop {
-            let inspect =
-                |server: &mut Server, _: &mut Cx| (server.is_superseded(), server.machine().observed_index());
-            match self.node().with(inspect).await? {
-                (false, observed_index) => {
-                    return self.read_at(observed_index.max(1), deadline, closure).await;
-                }
-                (true, _) if self.node().now() >= deadline => return Err(StoreError::NoMajority),
-                (true, _) => self.node().sleep(RETRY).await, // a follower that only lags recovers by itself
-            }
-        }
+        self.read_replica(Monotonic, Urgent, observe).await?
     }
 }

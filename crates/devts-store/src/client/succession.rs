@@ -11,8 +11,7 @@ impl Client {
             let deadline = self.node.now() + self.call_timeout;
             loop {
                 // Catching up first keeps the pause of the leader short. This also waits for an election.
-                let index = self.read_index(deadline).await?;
-                self.read_at(index, deadline, |_| ()).await?;
+                self.catch_up(deadline).await?;
                 let started = self.node.now();
                 match self.node.with(|server, cx| server.request_leadership(cx)).await?.await {
                     Ok(Attempt::Leads) => return Ok(()),

@@ -33,7 +33,7 @@ impl LeaseClient {
             let is_taken_again = map.get(&key).is_some();
             ledger::delete(map, &name).filter(|_| !is_taken_again)
         };
-        let Some(write) = self.store.read_linearizable(find).await? else { return Ok(true) };
+        let Some(write) = self.store.read_urgently(find).await? else { return Ok(true) };
         match self.store.write(write, TIMEOUT).await {
             Ok(_) | Err(StoreError::Changed { .. }) => Ok(true),
             Err(error) => Err(error),
@@ -48,7 +48,7 @@ impl LeaseClient {
                 let found = server.map_at(0).and_then(|map| map.get(&key)).cloned();
                 (found, server.watch(key.clone()))
             };
-            let (Some(found), mut changes) = store.read_linearizable(find).await? else { return Ok(true) };
+            let (Some(found), mut changes) = store.read_urgently(find).await? else { return Ok(true) };
             let grant = Grant::read(&found)?;
             if !grant.is_free() {
                 // A live holder renews the lease before it expires, which makes the delete below fail.
@@ -73,8 +73,7 @@ impl LeaseClient {
 
     async fn clear_number(&self) -> Result<(), StoreError> {
         let key = self.key.clone();
-        let mut found =
-            self.store.read_linearizable(move |server| server.map_at(0)?.get(&key).cloned()).await?;
+        let mut found = self.store.read_urgently(move |server| server.map_at(0)?.get(&key).cloned()).await?;
         while let Some(now) = found {
             let grant = Grant::read(&now)?;
             // This write changes the version, so the fencing token must be stored explicitly. The holder's

@@ -149,8 +149,3 @@ pub(crate) struct FollowerQuery;
 pub(crate) struct NewerLogQuery {
     pub(crate) last: Position,
 }
-
-/// A request to the local node, which responds once it has applied the entry at this index.
-#[derive(Clone, Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.reach", reply = (), background)]
-pub(crate) struct WaitForApplied(pub(crate) u64);

@@ -47,6 +47,6 @@ impl BackupRequest {
 
 /// Prepares a backup that includes every write acknowledged before the call.
 async fn prepare(store: Client, node: Handle) -> devts::Result<StoreFile> {
-    let index = store.read_linearizable(|server| server.applied()).await?;
+    let index = store.read_urgently(|server| server.applied()).await?;
     node.with(move |server, cx| server.applied_backup(index, cx)).await?.await
 }

@@ -43,10 +43,11 @@ impl Download {
     /// Returns the next piece, which may be empty, and whether it is the last one.
     pub async fn next_piece(&mut self) -> Result<(Bytes, bool), RequestError> {
         let from = self.from;
-        let request =
-            || self.store.request(Effect::Read, move |timeout_millis| BackupRequest { timeout_millis, from });
+        let request = || {
+            self.store.request(Effect::Read, 0, move |timeout_millis| BackupRequest { timeout_millis, from })
+        };
         let piece = match from {
-            None if self.is_stale => self.store.request(Effect::Read, |_| StaleBackupRequest {}).await?,
+            None if self.is_stale => self.store.request(Effect::Read, 0, |_| StaleBackupRequest {}).await?,
             None => request().await?,
             Some(_) => through_outage(&self.store.cluster, request).await?,
         };

@@ -112,7 +112,7 @@ impl RemoteStore {
                 payload: payload.clone(),
                 timeout_millis,
             };
-            self.request(if is_command { Effect::Write } else { Effect::Read }, request).await
+            self.request(if is_command { Effect::Write } else { Effect::Read }, payload.len(), request).await
         })
     }
 }

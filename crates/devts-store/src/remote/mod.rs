@@ -1,6 +1,7 @@
 //! `RemoteStore`: a client for nodes of other kinds. It can use any node of the store, which forwards
 //! requests to the leader.
 
+mod admission;
 pub(crate) mod backup;
 mod connect;
 pub(crate) mod download;
@@ -78,7 +79,7 @@ const ROUND_TRIP_MARGIN: Duration = Duration::from_secs(2);
 /// # Errors
 ///
 /// Requests fail in the same ways as [`Cluster::request`]. [`RequestError::Remote`] contains the text of a
-/// [`StoreError`], followed by an error code. Use
+/// [`StoreError`], followed by an error code. A call that an overload refuses gets [`RequestError::Busy`]. Use
 /// [`RemoteStore::may_have_happened`] to find out whether a failed write can be retried.
 ///
 /// # Cancel safety
@@ -140,7 +141,8 @@ impl RemoteStore {
         ErasedFuture::new(async move {
             let deadline = self.cluster.now().saturating_add(self.timeout);
             loop {
-                if let Some(id) = store_id(&self.request(Effect::Read, |_| SurveyRequest {}).await?.founders)
+                if let Some(id) =
+                    store_id(&self.request(Effect::Read, 0, |_| SurveyRequest {}).await?.founders)
                 {
                     return Ok(id);
                 }
@@ -199,7 +201,7 @@ impl RemoteStore {
                 if_version,
                 timeout_millis,
             };
-            self.request(Effect::Write, write).await
+            self.request(Effect::Write, key.len() + value.as_ref().map_or(0, Bytes::len), write).await
         })
     }
 
@@ -242,7 +244,7 @@ impl RemoteStore {
         ErasedFuture::new(async move {
             let forget =
                 |timeout_millis| ForgetLeaseRequest { name: name.clone(), timeout_millis, only_renumber };
-            self.request(Effect::Write, forget).await
+            self.request(Effect::Write, name.len(), forget).await
         })
     }
 
@@ -306,7 +308,7 @@ impl RemoteStore {
                 after: after.clone(),
                 timeout_millis,
             };
-            self.request(Effect::Read, read).await
+            self.request(Effect::Read, key.len(), read).await
         })
     }
 }

@@ -1,17 +1,19 @@
 //! Chooses the node of the store to which a [`RemoteStore`] sends a request, and fails over to another.
 
+use super::admission::unify_busy;
 use super::refusals::{STOPPING, UNKNOWN_QUERY};
 use super::{ROUND_TRIP_MARGIN, RemoteStore};
 use crate::error::StoreError;
 use crate::status::StatusRequest;
+use crate::support::gate::Ticket;
 use crate::support::sync::lock;
 use devts::errors::RequestError;
 use devts::{Cluster, Event, NodeId};
-use devts_proto::sorted::SortedSet;
+use devts_proto::sorted::{SortedMap, SortedSet};
 use futures_channel::oneshot;
-use futures_util::StreamExt;
-use futures_util::future::{Either, select};
+use futures_util::future::{BoxFuture, Either, Shared, WeakShared, select};
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -38,6 +40,9 @@ pub(super) enum Effect {
     Write,
 }
 
+/// A call of [`most_suitable`].
+type Search = BoxFuture<'static, Option<(NodeId, bool)>>;
+
 /// The nodes of one store.
 #[derive(Debug)]
 pub(super) struct Replicas {
@@ -46,13 +51,21 @@ pub(super) struct Replicas {
     current: Mutex<Option<NodeId>>,
     /// When a waiting request may next look for another leader. One does so on behalf of all.
     next_poll: Mutex<Duration>,
+    /// The searches in progress, by their candidates.
+    searches: Mutex<SortedMap<Vec<NodeId>, WeakShared<Search>>>,
     /// Dropping this stops the guest that was joined for this client.
     _guest: Option<oneshot::Sender<()>>,
 }
 
 impl Replicas {
     pub(super) fn new(kind: String, guest: Option<oneshot::Sender<()>>) -> Replicas {
-        Replicas { kind, current: Mutex::default(), next_poll: Mutex::default(), _guest: guest }
+        Replicas {
+            kind,
+            current: Mutex::default(),
+            next_poll: Mutex::default(),
+            searches: Mutex::default(),
+            _guest: guest,
+        }
     }
 
     fn current(&self) -> MutexGuard<'_, Option<NodeId>> {
@@ -65,21 +78,36 @@ impl Replicas {
         ready.map(|member| member.id).filter(|id| !failed.contains(id)).collect()
     }
 
+    /// Concurrent calls share a search. Otherwise the probes of a burst would be refused as an overload.
+    fn search(&self, cluster: &Cluster, candidates: Vec<NodeId>) -> Shared<Search> {
+        let mut searches = lock(&self.searches);
+        searches.retain(|_, search| search.upgrade().is_some_and(|search| search.peek().is_none()));
+        if let Some(search) = searches.get(&candidates).and_then(WeakShared::upgrade) {
+            return search;
+        }
+        let search = most_suitable(cluster.clone(), candidates.clone()).boxed().shared();
+        searches.insert(candidates, search.downgrade().expect("the search has not been polled"));
+        search
+    }
+
     /// Waits until the client has moved from `node` to another one, and moves it if another one leads.
     async fn moved_from(&self, node: NodeId, cluster: &Cluster, failed: &SortedSet<NodeId>) {
         loop {
             cluster.sleep(LEADER_POLL).await;
             if cluster.now() >= *lock(&self.next_poll) {
                 *lock(&self.next_poll) = cluster.now() + LEADER_POLL;
-                if let Some((leader, true)) = most_suitable(cluster, &self.candidates(cluster, failed)).await
-                {
+                if let Some((leader, true)) = self.search(cluster, self.candidates(cluster, failed)).await {
                     *self.current() = Some(leader);
                 }
             }
-            if self.current().is_some_and(|current| current != node && !failed.contains(&current)) {
+            if self.has_moved_from(node, failed) {
                 return;
             }
         }
+    }
+
+    fn has_moved_from(&self, node: NodeId, failed: &SortedSet<NodeId>) -> bool {
+        self.current().is_some_and(|current| current != node && !failed.contains(&current))
     }
 
     /// Returns the current node, or else finds one that is not among the `failed` ones.
@@ -89,7 +117,7 @@ impl Replicas {
         if let Some(node) = current.filter(|node| candidates.contains(node)) {
             return Some(node);
         }
-        let (node, _) = most_suitable(cluster, &candidates).await?;
+        let (node, _) = self.search(cluster, candidates).await?;
         *self.current() = Some(node);
         Some(node)
     }
@@ -97,9 +125,10 @@ impl Replicas {
 
 /// Prefers the leader, which is known to have a quorum, and then a node that has a replica. Also returns
 /// whether the node leads.
-async fn most_suitable(cluster: &Cluster, candidates: &[NodeId]) -> Option<(NodeId, bool)> {
+async fn most_suitable(cluster: Cluster, candidates: Vec<NodeId>) -> Option<(NodeId, bool)> {
+    let cluster = &cluster;
     let mut probes = FuturesUnordered::new();
-    for &node in candidates {
+    for node in candidates {
         probes.push(
             async move { (node, cluster.request(node, StatusRequest {}).timeout(PROBE_TIMEOUT).await) },
         );
@@ -135,26 +164,50 @@ fn is_outdated(error: &RequestError) -> bool {
 }
 
 impl RemoteStore {
-    /// Sends the request that `event` makes from a timeout in milliseconds.
+    /// Sends the request that `event` makes from a timeout in milliseconds. `bytes` is its approximate size.
     pub(super) async fn request<E: Event>(
         &self,
         effect: Effect,
+        bytes: usize,
         event: impl Fn(u64) -> E,
     ) -> Result<E::Reply, RequestError> {
-        let replicas = match &self.route {
-            Route::Node(node) => return self.attempt(*node, self.timeout, &event).await,
-            Route::Kind(replicas) => replicas,
+        let result = match &self.route {
+            Route::Node(node) => {
+                let started = self.cluster.now();
+                let ticket = self.admit(*node, bytes, started).await?;
+                let timeout = self.timeout.saturating_sub(self.cluster.now() - started);
+                self.attempt(*node, ticket, timeout, &event).await
+            }
+            Route::Kind(replicas) => self.request_any(replicas, effect, bytes, event).await,
         };
-        let deadline = self.cluster.now().saturating_add(self.timeout);
+        result.map_err(unify_busy)
+    }
+
+    async fn request_any<E: Event>(
+        &self,
+        replicas: &Replicas,
+        effect: Effect,
+        bytes: usize,
+        event: impl Fn(u64) -> E,
+    ) -> Result<E::Reply, RequestError> {
+        let started = self.cluster.now();
+        let deadline = started.saturating_add(self.timeout);
         let mut failed = SortedSet::new();
         let mut last_error = None;
         loop {
             if let Some(node) = replicas.choose(&self.cluster, &failed).await {
-                let timeout = self.time_for_attempt(effect, deadline);
-                let response = pin!(self.attempt(node, timeout, &event));
-                let result = match select(response, pin!(replicas.moved_from(node, &self.cluster, &failed)))
-                    .await
-                {
+                let moved = || replicas.moved_from(node, &self.cluster, &failed);
+                let ticket = match select(pin!(self.admit(node, bytes, started)), pin!(moved())).await {
+                    Either::Left((ticket, _)) => ticket?,
+                    Either::Right(_) => continue,
+                };
+                // The calls that have made way may have left a node that no longer works.
+                if replicas.has_moved_from(node, &failed) && self.cluster.now() < deadline {
+                    continue;
+                }
+                let response =
+                    pin!(self.attempt(node, ticket, self.time_for_attempt(effect, deadline), &event));
+                let result = match select(response, pin!(moved())).await {
                     Either::Left((result, _)) => result,
                     Either::Right(_) if effect == Effect::Read && self.cluster.now() < deadline => continue,
                     // A deposed leader forwards a write when it resumes, so a second one could apply it
@@ -201,11 +254,15 @@ impl RemoteStore {
     async fn attempt<E: Event>(
         &self,
         node: NodeId,
+        ticket: Ticket,
         timeout: Duration,
         event: &impl Fn(u64) -> E,
     ) -> Result<E::Reply, RequestError> {
         let event = event(timeout.as_millis() as u64);
-        self.cluster.request(node, event).timeout(timeout.saturating_add(ROUND_TRIP_MARGIN)).await
+        let reply =
+            self.cluster.request(node, event).timeout(timeout.saturating_add(ROUND_TRIP_MARGIN)).await?;
+        ticket.served();
+        Ok(reply)
     }
 
     /// Returns the node for an exchange of several messages, which must all go to the same node.

@@ -9,7 +9,7 @@ impl Ledger {
     /// Loads the ledger with a linearizable read. It is empty if the schedule has never run.
     pub(crate) async fn load(lease: &LeaseClient) -> Result<Ledger, StoreError> {
         let key = key(lease.name());
-        let found = lease.store.read_linearizable(move |server| server.map_at(0)?.get(&key).cloned()).await?;
+        let found = lease.store.read_urgently(move |server| server.map_at(0)?.get(&key).cloned()).await?;
         found.as_ref().map_or(Ok(Ledger::default()), Ledger::decode)
     }
 

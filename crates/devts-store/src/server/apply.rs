@@ -51,22 +51,31 @@ impl Member {
         self.apply(effects.commit, common, cx)?;
         effects.snapshots.into_iter().for_each(|to| self.send_snapshot(to, common, cx));
         if self.replica.applied() < effects.commit {
-            self.then(cx, async {}, |member, common, cx, ()| member.advance(common, cx));
+            self.apply_later(cx);
             return Ok(ControlFlow::Break(()));
         }
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Applies entries up to `commit`, and notifies the readers and the observers.
+    /// Schedules one turn to go on applying. The turns before it apply nothing, or each waiting message would
+    /// take a whole budget, and heartbeats would be as late as the machine.
+    fn apply_later(&mut self, cx: &Cx) {
+        if !std::mem::replace(&mut self.is_applying_paused, true) {
+            self.then(cx, async {}, |member, common, cx, ()| {
+                member.is_applying_paused = false;
+                member.advance(common, cx)
+            });
+        }
+    }
+
+    /// Applies entries up to `commit`, and notifies the observers.
     fn apply(&mut self, commit: u64, common: &mut Common, cx: &Cx) -> Result<(), Fault> {
-        if self.replica.applied() < commit {
+        if self.replica.applied() < commit && !self.is_applying_paused {
             let before = self.replica.applied_at();
             self.apply_entries(commit, common, cx)?;
             self.announce_commit(before, cx);
         }
-        let applied = self.replica.applied();
-        common.machine.notify_observers_at(applied, cx);
-        common.readers.applied(applied);
+        common.machine.notify_observers_at(self.replica.applied(), cx);
         Ok(())
     }
 

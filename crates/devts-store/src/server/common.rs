@@ -1,12 +1,14 @@
 //! `Common`: the state of a server that lasts for as long as its node runs.
 
 use super::availability::Shortfall;
+use super::context::Cx;
 use super::host::Host;
 use super::latencies::Latencies;
 use super::leader_feed::LeaderFeed;
 use super::notes::NoteWriter;
 use super::pieces::Resumptions;
 use super::readiness::Readiness;
+use super::reads::Reads;
 use super::restore::downloads::Downloads;
 use super::restore::replace::Replacement;
 use super::shutdown::departure::Departure;
@@ -19,18 +21,21 @@ use crate::machine::running::RunningMachine;
 use crate::raft::lateness::Lateness;
 use crate::storage::scratch::Scratch;
 use crate::storage::temporary::TemporaryFiles;
+use crate::support::gate::Gate;
+use crate::support::overload::Excess;
 use crate::triage::Triage;
 use crate::waiters::readers::Readers;
 use crate::waiters::watchers::Watchers;
 use devts::__private::Overload;
 use devts::rt::Disk;
+use devts::toolkit::extension;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// The maximum number of user calls in flight to other nodes. A peer accepts 256 requests from this node, and
-/// the rest is reserved for lease renewals and elections.
-const MAX_CALLS: usize = 192;
+/// the rest is reserved for reads, lease renewals and elections.
+pub(crate) const MAX_CALLS: usize = 192;
 
 #[derive(Clone, Debug)]
 pub(super) struct Directory {
@@ -52,7 +57,9 @@ pub(super) struct Common {
     // The state machine, and what the program is waiting for. A disk error only delays these calls.
     pub(super) machine: RunningMachine,
     pub(super) host: Host,
+    /// Judges the waiting commands.
     pub(super) overload: Overload,
+    pub(super) reads: Reads,
     pub(super) readers: Readers,
     pub(super) watchers: Watchers,
     pub(super) leader_feed: LeaderFeed,
@@ -92,6 +99,7 @@ impl Common {
             machine: RunningMachine::new(machine_type, scratch, triage),
             host: Host::in_memory(machine_type),
             overload: Overload::default(),
+            reads: Reads::default(),
             readers: Readers::default(),
             watchers: Watchers::default(),
             leader_feed: LeaderFeed::default(),
@@ -124,6 +132,16 @@ impl Common {
     pub(super) fn record_work(&mut self, commands: usize, time: Duration) {
         self.latencies.apply.record(time);
         self.machine.callers.on_batch_applied(commands, time);
+    }
+
+    /// Returns the kind of call that this node has been refusing lately.
+    pub(super) fn excess(&self, cx: &Cx) -> Option<Excess> {
+        let queues = [
+            (Excess::Commands, self.overload.is_overloaded(cx.now())),
+            (Excess::Reads, self.reads.is_overloaded(cx.now())),
+            (Excess::Writes, extension::<Gate>(cx).is_overloaded(cx.now())),
+        ];
+        queues.into_iter().find_map(|(excess, is_overloaded)| is_overloaded.then_some(excess))
     }
 
     /// Returns the state that this node is receiving or installing.

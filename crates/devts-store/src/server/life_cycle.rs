@@ -159,7 +159,8 @@ impl Server {
         self.phase = Phase::Member(Box::new(member));
     }
 
-    /// Runs `step` if this node is a member, and acts on its fault.
+    /// Runs `step` if this node is a member, and acts on its fault. Then serves the reads that it has
+    /// unblocked.
     pub(super) fn as_member(
         &mut self,
         cx: &mut Cx,
@@ -170,6 +171,7 @@ impl Server {
         {
             self.on_fault(fault, cx);
         }
+        self.serve_reads(cx);
     }
 
     /// Closes the journal, so that nothing more is persisted or served, and then reopens it or stops.

@@ -36,6 +36,8 @@ pub(super) struct Member {
     pub(super) state_epoch: Epoch,
     pub(super) known: Known,
     pub(super) replica: Replica,
+    /// Set from the end of a turn's budget for applying until the turn that continues.
+    pub(super) is_applying_paused: bool,
 
     pub(super) journal: SharedJournal,
     pub(super) journal_state: JournalState,
@@ -93,6 +95,7 @@ impl Member {
             retention: Retention::new(retained, &replica),
             volume: Volume::new(&replica),
             replica,
+            is_applying_paused: false,
             journal,
             journal_state: JournalState::Idle,
             journal_write: Polled::default(),

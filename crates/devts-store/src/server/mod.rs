@@ -46,6 +46,7 @@ mod polled;
 mod pre_vote;
 mod quorum;
 mod readiness;
+pub(crate) mod reads;
 mod requests;
 pub(crate) mod restore;
 pub(crate) mod retention;
@@ -69,6 +70,7 @@ use crate::storage::map::{Map, Versioned};
 use crate::waiters::watchers::Change;
 use crate::waiters::writers::Writers;
 use common::Common;
+pub(crate) use common::MAX_CALLS;
 use devts::rt::Disk;
 use devts::{Feed, NodeId};
 use host::Host;
@@ -142,6 +144,11 @@ impl Server {
     /// See [`Common::permit`].
     pub(crate) fn permit(&self) -> Option<Arc<()>> {
         self.common.permit()
+    }
+
+    /// See [`Member::accepts_calls`].
+    pub(crate) fn accepts_calls(&self) -> bool {
+        self.phase.member().is_some_and(Member::accepts_calls)
     }
 
     pub(crate) fn is_superseded(&self) -> bool {

@@ -68,10 +68,4 @@ impl Server {
         self.common.readers.add(&mut member.replica, reply);
         self.advance(cx);
     }
-
-    /// Responds once this node has applied the entry at `index`.
-    pub(crate) fn wait_until_applied(&mut self, index: u64, reply: Reply<()>) {
-        self.common.readers.wait_for(index, reply);
-        self.common.readers.applied(self.applied());
-    }
 }

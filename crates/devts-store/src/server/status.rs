@@ -66,7 +66,7 @@ impl Server {
             let problems = [
                 member.known.comparison_alarm(&self.common),
                 availability.problem,
-                self.common.describe_overload(cx.now()).map(String::from),
+                self.common.excess(cx).map(|excess| excess.describe().into()),
                 member.why_slow().map(|why| format!("at {}, {why}", cx.address())),
             ];
             let problem = problems

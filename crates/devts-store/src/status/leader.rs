@@ -38,6 +38,10 @@ impl KnownLeader {
         lock(&self.0).current.clone()
     }
 
+    pub(crate) fn is_local(&self) -> bool {
+        lock(&self.0).current.as_ref().is_some_and(|leader| leader.is_local)
+    }
+
     pub(crate) fn subscribe(&self) -> Feed<Option<Leader>> {
         let mut state = lock(&self.0);
         let sender = FeedSender::new(BUFFER);

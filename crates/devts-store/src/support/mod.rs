@@ -5,10 +5,13 @@
 pub mod attempt;
 pub(crate) mod busy;
 pub mod feed;
+pub(crate) mod gate;
 pub mod hash;
+pub(crate) mod inbox;
 pub mod limits;
 pub(crate) mod logging;
 pub mod network;
+pub(crate) mod overload;
 pub(crate) mod panic;
 pub mod remote;
 pub mod resume;

@@ -1,7 +1,5 @@
-//! The reads that wait for the Raft log.
-//!
-//! A linearizable read has two steps (ReadIndex). The leader confirms with a round of heartbeats that it
-//! still leads, and returns its commit index. The caller's node then waits until it has applied that index.
+//! The requests for a read index that wait at the leader, until a round of heartbeats has confirmed that it
+//! still leads.
 
 use crate::raft::message::{ClientResponse, Refusal};
 use crate::raft::replica::Replica;
@@ -16,8 +14,6 @@ pub(crate) struct Readers {
     /// The last heartbeat round that a quorum has confirmed, and when it did.
     confirmed_round: u64,
     confirmed_at: Duration,
-    /// Local callers, each with the index that must be applied before it can read.
-    unapplied: Vec<(u64, Reply<()>)>,
 }
 
 #[derive(Debug)]
@@ -66,17 +62,5 @@ impl Readers {
     /// Drops the replies to the reads that a replica which was closed can no longer confirm.
     pub(crate) fn abandon_unconfirmed(&mut self) {
         self.unconfirmed.clear();
-    }
-
-    pub(crate) fn wait_for(&mut self, index: u64, reply: Reply<()>) {
-        self.unapplied.retain(|(_, reply)| reply.is_awaited());
-        self.unapplied.push((index, reply));
-    }
-
-    /// Wakes the callers that wait for an index up to `applied`.
-    pub(crate) fn applied(&mut self, applied: u64) {
-        for (_, reply) in self.unapplied.extract_if(.., |(index, _)| *index <= applied) {
-            reply.send(());
-        }
     }
 }

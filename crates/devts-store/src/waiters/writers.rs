@@ -9,9 +9,10 @@ use devts::handlers::Reply;
 use devts::toolkit::FeedSender;
 use std::collections::{BTreeMap, VecDeque};
 
+pub(crate) const MAX_WRITES: usize = 1024;
 /// The limit for uncommitted writes in each namespace of the map, and for uncommitted commands. Commands are
 /// limited only by size, because they hold no request open.
-const MAX_WAITING: Load = Load { writes: 1024, bytes: 8 << 20 };
+const MAX_WAITING: Load = Load { writes: MAX_WRITES, bytes: 8 << 20 };
 /// The size limits for user entries and leases, including 32 bytes of overhead per entry. Together they must
 /// fit into one snapshot message of 16 MiB.
 ///

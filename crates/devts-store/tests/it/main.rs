@@ -35,6 +35,7 @@ mod new_commands;
 mod non_voters;
 mod observers;
 mod order_after_kills;
+mod overload;
 mod placement;
 mod raft_core;
 mod runs;

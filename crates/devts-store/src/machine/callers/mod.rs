@@ -147,14 +147,15 @@ impl Callers {
         let mut is_blocked = false;
         let mut bytes = 0;
         // Most calls have the timeout of the one before, so the size is rarely computed.
-        let mut window = (Duration::MAX, 0);
+        let mut sized_for = None;
+        let mut window = 0;
         while bytes < BATCH_BYTES
             && let Some(timeout) = self.waiting.front().map(|call| call.request.timeout)
         {
-            if window.0 != timeout {
-                window = (timeout, self.window.size(timeout));
+            if sized_for.replace(timeout) != Some(timeout) {
+                window = self.window.size(timeout);
             }
-            if self.sent.len() + admitted.len() >= window.1 {
+            if self.sent.len() + admitted.len() >= window {
                 break;
             }
             let mut call = self.waiting.pop_front().expect("its timeout was just read");

@@ -1,8 +1,9 @@
 //! Tests of when commands are sent and resent, and of the errors of their callers.
 
+use super::inbox::Outcome;
 use super::inbox::tests::{DEADLINE, request};
-use super::inbox::{Inbox, Outcome};
 use super::{Batch, Callers, Position, Sendable, StoreError, Verdict};
+use crate::support::inbox::Inbox;
 use futures_channel::oneshot::Receiver;
 use std::sync::Arc;
 use std::time::Duration;

@@ -70,11 +70,12 @@ impl Window {
         if worked.is_zero() {
             return most;
         }
-        // A command waits for the batch in progress and for its own, and a third one's time lets them grow.
+        // A command waits for two batches: the one in progress, and its own. With an aim of only twice their
+        // overhead, no time would be left for the batches to grow.
         let aim = (timeout / 8).min(MAX_WORK).max((timeout / 2).min(3 * self.overhead));
         let fitting = commands as f64 * aim.div_duration_f64(worked);
-        // Rounding up lets a node with a small share gain on the others, until all have the same.
-        most.min((fitting + 1.5) as usize)
+        // The extra command lets a node with a small share gain on the others, until all have the same.
+        most.min((fitting.round() as usize).saturating_add(1))
     }
 }
 

@@ -14,13 +14,8 @@ use crate::server::common::Common;
 use crate::server::context::Cx;
 use crate::server::host::condition::Hold;
 use crate::server::member::Member;
-use crate::support::logging::warn_throttled;
+use crate::support::overload::{Excess, report_refusals};
 use std::time::Duration;
-
-const LOG_TARGET: &str = "devts_nodes::store::server::machine::admission";
-
-const OVERLOADED: &str = "the store is overloaded: this replica gets more commands than its state machine can \
-    apply, and refuses the excess with `Busy`. Send fewer commands, or make them cheaper";
 
 /// Why commands cannot be sent now, apart from an upgrade.
 struct Holds {
@@ -52,12 +47,6 @@ fn hold(member: Option<&Member>, common: &Common, makes_room: bool, now: Duratio
         None if !common.machine.callers.has_capacity() => Some(Hold::Retry(StoreError::Busy)),
         None if !member.is_some_and(is_ready) => Some(Hold::Retry(StoreError::NoMajority)),
         of_host => of_host,
-    }
-}
-
-impl Common {
-    pub(in crate::server) fn describe_overload(&self, now: Duration) -> Option<&'static str> {
-        self.overload.is_overloaded(now).then_some(OVERLOADED)
     }
 }
 
@@ -99,13 +88,7 @@ impl Server {
             must_fail.then(|| error.clone())
         });
         callers.tick(now);
-        if busy > 0 {
-            let text = "commands that this node refused with `Busy`, because the store was overloaded or it was behind";
-            cx.increment_counter("devts_store_overloaded_total", text, busy);
-            self.common
-                .describe_overload(now)
-                .inspect(|text| warn_throttled(cx, LOG_TARGET, "overloaded", text));
-        }
+        report_refusals(cx, busy, overload.is_overloaded(now).then_some(Excess::Commands));
     }
 
     /// Fails all calls as their deadlines would.

@@ -8,6 +8,7 @@ pub(crate) mod standby;
 
 use super::Server;
 use super::context::{Cx, Handle};
+use super::reads::Reads;
 use crate::support::attempt::first;
 use devts::operations::StopGuard;
 use futures_util::FutureExt;
@@ -30,6 +31,7 @@ impl Server {
     pub(crate) fn stop<'a>(&'a mut self, cx: &'a mut Cx) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             self.common.departure.report(self.phase.member(), cx);
+            self.common.reads = Reads::default(); // the work of a lease may be waiting for one
             self.release_leases(cx).await;
             self.remove_trace_if_idle(cx).await;
             if let Err(fault) = self.common.host.close(cx).await {

@@ -13,7 +13,7 @@ pub(crate) const FILE: &str = "ledger";
 /// The entry for which `apply` also calls the hook with this name.
 pub(crate) const POISON: &str = "poison";
 
-/// The entry for each of which `apply` calls the hook with this name.
+/// The prefix of the entries for each of which `apply` calls the hook with this name.
 pub(crate) const COSTLY: &str = "costly";
 
 /// Runs at the start of each method with the method's name, and can make it fail.
@@ -72,7 +72,10 @@ impl DiskMachine for Ledger {
         if batch.iter().any(|(entry, _)| entry == POISON) {
             self.enter(POISON)?;
         }
-        batch.iter().filter(|(entry, _)| entry == COSTLY).try_for_each(|_| self.enter(COSTLY))?;
+        batch
+            .iter()
+            .filter(|(entry, _)| entry.starts_with(COSTLY.as_bytes()))
+            .try_for_each(|_| self.enter(COSTLY))?;
         self.position = Some(position.into());
         Ok(self.entries.with(|entries| {
             let before = entries.len();

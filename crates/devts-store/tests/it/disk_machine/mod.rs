@@ -11,7 +11,6 @@ mod full_volumes;
 mod imports;
 pub(crate) mod ledger;
 mod limits;
-mod overload;
 mod resuming;
 mod rollbacks;
 mod slowness;
@@ -20,6 +19,7 @@ mod transfers;
 
 use crate::hosts::SECOND;
 use crate::load::Outcome;
+use crate::overload::outcome;
 use bytes::Bytes;
 use devts::rt::{Disk, Runtime};
 use devts::sim::{self, Fault, Shared, World};
@@ -130,12 +130,7 @@ impl Instance {
 
 /// Appends a [`COSTLY`] entry.
 pub(crate) async fn add_costly(store: &StoreHandle<OnDisk<Ledger>>) -> Outcome {
-    match store.apply(COSTLY.into()).await {
-        Ok(_) => Outcome::Served,
-        Err(StoreError::Busy) => Outcome::Busy,
-        Err(StoreError::Unknown) => Outcome::Unknown,
-        Err(_) => Outcome::OtherError,
-    }
+    outcome(store.apply(COSTLY.into()).await)
 }
 
 /// Makes each fsync of a host take this many milliseconds.

@@ -1,17 +1,21 @@
-//! Sends reads and writes to the leader, and follows a change of leader.
+//! Sends the writes of the map to the leader, and follows a change of leader.
 //!
-//! A deposed leader may never respond, for example because it is paused, so no call waits for it alone. A
-//! read is simply sent again. A write is sent again only once the local Raft log proves that it was not
-//! applied.
+//! A deposed leader may never respond, for example because it is paused, so no call waits for it alone. But a
+//! write is sent again only once the local Raft log proves that it was not applied.
 
 use super::{Client, RETRY};
 use crate::error::StoreError;
 use crate::raft::message::{ClientRequest, ClientResponse, Propose, ProposeInTerm, Refusal};
-use crate::server::Server;
 use crate::server::context::Cx;
-use crate::storage::map::{Namespace, Write};
+use crate::server::{MAX_CALLS, Server};
+use crate::status::leader::KnownLeader;
+use crate::storage::map::{Namespace, Write, WriteOutcome};
+use crate::support::gate::{Applicant, Gate};
+use crate::support::overload::Excess;
+use crate::waiters::writers::MAX_WRITES;
 use devts::__private::Waiting;
 use devts::errors::RequestError;
+use devts::toolkit::extension;
 use devts::{Feed, FeedItem, NodeId};
 use futures_util::future::{Either, select};
 use std::pin::pin;
@@ -34,24 +38,20 @@ struct Route {
 }
 
 impl Route {
-    /// Prepares a write, or else a read. Lease writes need no permit, so that user traffic cannot starve
-    /// renewals.
-    fn to(leader: NodeId, write: Option<Write>, server: &mut Server, cx: &mut Cx) -> Result<Route, Refusal> {
+    /// Lease writes need no permit, so that user traffic cannot starve renewals.
+    fn to(leader: NodeId, write: Write, server: &mut Server, cx: &mut Cx) -> Result<Route, Refusal> {
         let term = server.term();
         if leader == cx.id() {
             return Ok(Route { leader, term, forwarded: None, permit: None });
         }
-        let permit = match &write {
-            Some(write) if Namespace::of(&write.key) == Namespace::Leases => None,
+        let permit = match Namespace::of(&write.key) {
+            Namespace::Leases => None,
             _ => Some(server.permit().ok_or(Refusal::Busy)?),
         };
         let id = cx.random();
         let writers = server.writers().ok_or(Refusal::NotLeader)?;
-        let forwarded = write.map(|write| {
-            let outcome = writers.sent(id, write.clone(), term);
-            (Propose { write, id }, outcome)
-        });
-        Ok(Route { leader, term, forwarded, permit })
+        let outcome = writers.sent(id, write.clone(), term);
+        Ok(Route { leader, term, forwarded: Some((Propose { write, id }, outcome)), permit })
     }
 }
 
@@ -61,6 +61,16 @@ enum Attempt {
     /// The request may have been handled, but no response will arrive.
     Lost,
     Stopped,
+}
+
+impl Attempt {
+    fn response(self) -> Result<ClientResponse, StoreError> {
+        match self {
+            Attempt::Response(response) => Ok(response),
+            Attempt::Lost => Err(StoreError::Unknown),
+            Attempt::Stopped => Err(StoreError::Stopped),
+        }
+    }
 }
 
 impl From<Result<ClientResponse, RequestError>> for Attempt {
@@ -78,72 +88,89 @@ impl From<Result<ClientResponse, RequestError>> for Attempt {
 }
 
 impl Client {
-    /// Sends a request to the leader. Retries until the deadline, but only while the request is certain to
-    /// have had no effect.
-    pub(super) async fn call_leader(
-        &self,
-        request: ClientRequest,
-        deadline: Duration,
-    ) -> Result<ClientResponse, StoreError> {
-        let mut refused = StoreError::NoMajority;
+    /// Commits a user's write, once the earlier ones leave capacity for it.
+    pub(super) async fn write_through_gate(&self, write: Write) -> Result<u64, StoreError> {
+        self.node.check_can_wait()?;
+        let gate = extension::<Gate>(&self.node);
+        let limit = if extension::<KnownLeader>(&self.node).is_local() { MAX_WRITES } else { MAX_CALLS };
         let started = self.node.now();
+        let call = Applicant { bytes: write.len(), limit, started, timeout: self.call_timeout };
+        let Some(ticket) = gate.enter(&self.node, call).await else {
+            if !gate.is_overloaded(self.node.now())
+                && !self.node.with(|server, _| server.accepts_calls()).await?
+            {
+                return Err(StoreError::NoMajority);
+            }
+            gate.report_refusal(&self.node, Excess::Writes);
+            return Err(StoreError::Busy);
+        };
+        let result = self.write_since(write, started, self.call_timeout).await;
+        match result {
+            Ok(_) | Err(StoreError::Changed { .. }) => ticket.served(),
+            Err(StoreError::Busy) => gate.report_refusal(&self.node, Excess::Writes),
+            Err(_) => {}
+        }
+        result
+    }
+
+    /// Commits a write within the given timeout, and returns its version.
+    pub(crate) async fn write(&self, write: Write, timeout: Duration) -> Result<u64, StoreError> {
+        self.write_since(write, self.node.now(), timeout).await
+    }
+
+    /// Retries until the timeout, but only while the write is certain to have had no effect.
+    async fn write_since(
+        &self,
+        write: Write,
+        started: Duration,
+        timeout: Duration,
+    ) -> Result<u64, StoreError> {
+        let mut refused = StoreError::NoMajority;
         loop {
-            let write = match &request {
-                ClientRequest::Write(write) => Some(write.clone()),
-                ClientRequest::Read => None,
-            };
+            let routed = write.clone();
             let find = move |server: &mut Server, cx: &mut Cx| {
                 let leader = server.leader(cx.id())?;
-                Some(Route::to(leader, write, server, cx))
+                Some(Route::to(leader, routed, server, cx))
             };
             let found = self.node.with(find).await?;
             // A request with a zero timeout would hide the real cause. So would a late one in a busy store.
-            let now = self.node.now();
-            let waiting = || Waiting { waited: now - started, timeout: deadline.saturating_sub(started) };
-            if now >= deadline || (refused == StoreError::Busy && waiting().is_late()) {
+            let waiting = Waiting { waited: self.node.now() - started, timeout };
+            if waiting.waited >= timeout || (refused == StoreError::Busy && waiting.is_late()) {
                 return Err(refused);
             }
             if let Some(route) = found {
-                let attempt = match route {
-                    Ok(route) => self.attempt(route, &request, deadline).await,
-                    Err(why) => Attempt::Response(ClientResponse::Refused(why)),
+                let response = match route {
+                    Ok(route) => self.attempt(route, &write, started + timeout).await.response()?,
+                    Err(why) => ClientResponse::Refused(why),
                 };
-                match attempt {
-                    Attempt::Response(ClientResponse::Refused(Refusal::Full)) => {
-                        return Err(StoreError::Full);
+                match response {
+                    ClientResponse::Write(WriteOutcome::Applied(version)) => return Ok(version),
+                    ClientResponse::Write(WriteOutcome::Conflict(now)) => {
+                        return Err(StoreError::Changed { now });
                     }
-                    Attempt::Response(ClientResponse::Refused(why)) => refused = StoreError::of(why),
-                    Attempt::Response(response) => return Ok(response),
-                    Attempt::Lost if matches!(request, ClientRequest::Write(_)) => {
-                        return Err(StoreError::Unknown);
-                    }
-                    Attempt::Lost => refused = StoreError::NoMajority,
-                    Attempt::Stopped => return Err(StoreError::Stopped),
+                    ClientResponse::Refused(Refusal::Full) => return Err(StoreError::Full),
+                    ClientResponse::Refused(why) => refused = StoreError::of(why),
+                    ClientResponse::Read(_) => return Err(StoreError::Unknown),
                 }
             }
             self.node.sleep(RETRY).await;
         }
     }
 
-    async fn attempt(&self, mut route: Route, request: &ClientRequest, deadline: Duration) -> Attempt {
+    async fn attempt(&self, mut route: Route, write: &Write, deadline: Duration) -> Attempt {
         if let Some((propose, outcome)) = route.forwarded.take() {
             return self.forward(route, propose, outcome, deadline).await;
         }
-        let response = self.node.request(route.leader, request.clone()).timeout(self.time_until(deadline));
-        if route.leader == self.node.id() {
-            return response.await.into(); // this node responds when it is deposed
-        }
-        match select(response, pin!(self.end_of_term(route.term))).await {
-            Either::Left((response, _)) => response.into(),
-            Either::Right(_) => Attempt::Lost,
-        }
+        // This node leads, and responds even if it is deposed.
+        let request = ClientRequest::Write(write.clone());
+        self.node.request(route.leader, request).timeout(self.time_until(deadline)).await.into()
     }
 
     /// Forwards a write to the leader, and takes its outcome from the response or from the local Raft log.
     ///
     /// The leader reports the write's log position before it is committed. If the leader then fails, this
     /// node learns the outcome from the entry that it applies at that position, and the caller is spared an
-    /// `Unknown`.
+    /// `Unknown`. If catching up with a working leader reveals neither, waiting longer would not either.
     async fn forward(
         &self,
         route: Route,
@@ -158,15 +185,15 @@ impl Client {
         let from_leader = async {
             let deposed = async {
                 self.end_of_term(term).await;
-                drop(permit); // catching up needs one
-                self.catch_up(deadline).await;
+                drop(permit);
+                _ = self.catch_up(deadline).await;
             };
             let attempt = match select(response, pin!(deposed)).await {
                 Either::Left((response, _)) => response.into(),
                 Either::Right(_) => return Attempt::Lost,
             };
             if matches!(attempt, Attempt::Lost) {
-                self.catch_up(deadline).await;
+                _ = self.catch_up(deadline).await;
             }
             attempt
         };
@@ -184,14 +211,6 @@ impl Client {
         }
     }
 
-    /// Waits until this node has caught up with a working leader. If that has not revealed the outcome or the
-    /// position of a forwarded write, waiting longer would not either.
-    async fn catch_up(&self, deadline: Duration) {
-        if let Ok(index) = self.read_index(deadline).await {
-            _ = self.read_at(index, deadline, |_| ()).await;
-        }
-    }
-
     /// Waits until this node is in another term.
     async fn end_of_term(&self, term: u64) {
         loop {
@@ -200,9 +219,5 @@ impl Client {
                 return;
             }
         }
-    }
-
-    fn time_until(&self, deadline: Duration) -> Duration {
-        deadline.saturating_sub(self.node.now())
     }
 }

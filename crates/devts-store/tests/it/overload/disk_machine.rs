@@ -1,6 +1,6 @@
 //! A store that gets more commands than its machine can apply refuses only the excess.
 
-use super::{Instance, add_costly, hang_once, set_sync_time};
+use crate::disk_machine::{Instance, add_costly, hang_once, set_sync_time};
 use crate::hosts::{SECOND, with_hosts};
 use crate::load::{Outcome, offer};
 use crate::logs;
@@ -9,9 +9,9 @@ use devts::sim::{Fault, Machine, World};
 use futures_util::future::{join, join_all};
 
 /// The commands per second that each machine applies.
-const CAPACITY: u32 = 100;
+pub(super) const CAPACITY: u32 = 100;
 
-async fn start(world: &World, hosts: &[Machine]) -> Result<Vec<Instance>> {
+pub(super) async fn start(world: &World, hosts: &[Machine]) -> Result<Vec<Instance>> {
     logs::capture();
     let nodes = Instance::start_all(hosts).await?;
     for (node, host) in nodes.iter().zip(hosts) {

@@ -1,0 +1,213 @@
+//! Serves the reads of this node's callers.
+//!
+//! A linearizable [`read`] is [`unconfirmed`] until the leader has named the index that it must see
+//! (ReadIndex). Every read then waits in a [`queue`] until this node has applied its index.
+//!
+//! The closures run in short slices, so that Raft gets its turns however many there are. An overload refuses
+//! only the reads that wait for a slice, because the others cost nothing while they wait.
+
+mod queue;
+pub(crate) mod read;
+mod unconfirmed;
+
+use super::Server;
+use super::context::Cx;
+use crate::error::StoreError;
+use crate::raft::message::{ClientRequest, ClientResponse};
+use crate::support::inbox::{Arrivals, Queued};
+use crate::support::overload::{Excess, report_refusals};
+use devts::__private::Overload;
+use devts::errors::RequestError;
+use queue::Queue;
+use read::{Freshness, Priority, Read};
+use std::fmt;
+use std::time::Duration;
+use unconfirmed::{IndexRequest, Leader, Unconfirmed};
+
+/// The time after which a turn runs no further read.
+const SLICE: Duration = Duration::from_millis(2);
+/// How long a request for a read index waits at least. It also serves reads that are more patient than its
+/// last one.
+const MIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(super) struct Reads {
+    unconfirmed: Unconfirmed,
+    /// Whether a turn is scheduled for the next request of a read index.
+    is_request_scheduled: bool,
+    /// The monotonic reads that wait while the store is superseded. A follower that only lags recovers.
+    suspended: Vec<Read>,
+    urgent: Queue,
+    ordinary: Queue,
+    /// Set from the end of a slice that has left reads until the turn of the next one.
+    has_backlog: bool,
+    served: u64,
+    overload: Overload,
+}
+
+impl Reads {
+    pub(super) fn is_overloaded(&self, now: Duration) -> bool {
+        self.overload.is_overloaded(now)
+    }
+
+    fn enqueue(&mut self, index: u64, read: Read) {
+        // A node without a replica has applied index 0.
+        match read.priority {
+            Priority::Urgent => self.urgent.push(index.max(1), read),
+            Priority::Ordinary => self.ordinary.push(index.max(1), read),
+        }
+    }
+
+    fn has_due(&self, applied: u64) -> bool {
+        self.urgent.has_due(applied) || self.ordinary.has_due(applied)
+    }
+
+    fn pop_due(&mut self, applied: u64) -> Option<Read> {
+        self.urgent.pop_due(applied).or_else(|| self.ordinary.pop_due(applied))
+    }
+
+    fn on_response(&mut self, request: IndexRequest, response: Result<u64, StoreError>, now: Duration) {
+        match response {
+            Ok(index) => {
+                for read in Vec::from_iter(self.unconfirmed.confirm(request, now)) {
+                    self.enqueue(index, read);
+                }
+            }
+            Err(error) => self.unconfirmed.on_failure(request, error),
+        }
+    }
+
+    /// Fails the queued reads that have waited too long, and returns how many have got `Busy`. `of_lag` is
+    /// the error for those whose index is beyond `applied`.
+    fn review_queues(&mut self, applied: u64, of_lag: &StoreError, now: Duration) -> u64 {
+        self.urgent.fail(|index, read| (index > applied && read.has_expired(now)).then(|| of_lag.clone()));
+        let mut busy = 0;
+        self.ordinary.fail(|index, read| {
+            let error = if index > applied {
+                read.has_expired(now).then(|| of_lag.clone())
+            } else {
+                let must_refuse = self.has_backlog
+                    && (self.overload.must_refuse(read.waiting(now), self.served, now)
+                        || read.has_expired(now));
+                must_refuse.then_some(StoreError::Busy)
+            };
+            busy += u64::from(error == Some(StoreError::Busy));
+            error
+        });
+        busy
+    }
+}
+
+impl fmt::Debug for Reads {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Reads").finish_non_exhaustive()
+    }
+}
+
+impl Server {
+    /// The turn that follows the first read in an empty inbox.
+    pub(crate) fn on_reads(&mut self, arrivals: Arrivals<Read>, cx: &mut Cx) {
+        arrivals.take().into_iter().for_each(|read| self.accept_read(read));
+        self.serve_reads(cx);
+    }
+
+    fn accept_read(&mut self, mut read: Read) {
+        match read.freshness {
+            Freshness::Linearizable => {
+                read.highest_seen = self.common.machine.verifier().map(|check| check.highest_seen());
+                self.common.reads.unconfirmed.push(read);
+            }
+            Freshness::Monotonic if self.is_superseded() => self.common.reads.suspended.push(read),
+            Freshness::Monotonic => self.common.reads.enqueue(self.common.machine.observed_index(), read),
+            Freshness::Any => self.common.reads.enqueue(0, read),
+        }
+    }
+
+    /// Takes each read as far as it can go now. This is cheap if there is none.
+    pub(super) fn serve_reads(&mut self, cx: &mut Cx) {
+        if !self.common.reads.unconfirmed.is_empty() {
+            // What this starts serves many callers, so it belongs to the trace of none.
+            devts::traces::untraced(|| self.request_read_index(cx));
+        }
+        if !self.common.reads.has_backlog && self.common.reads.has_due(self.applied()) {
+            self.run_slice(cx);
+        }
+    }
+
+    fn request_read_index(&mut self, cx: &Cx) {
+        let leader = self.leader(cx.id()).map(|node| Leader { node, term: self.term() });
+        let reads = &mut self.common.reads;
+        reads.unconfirmed.set_leader(leader);
+        let Some((leader, due)) = leader.zip(reads.unconfirmed.next_request_at()) else { return };
+        let now = cx.now();
+        if now >= due {
+            let request = reads.unconfirmed.begin_request(now);
+            let timeout = request.timeout.max(MIN_TIMEOUT);
+            let node = cx.handle();
+            let response =
+                async move { node.request(leader.node, ClientRequest::Read).timeout(timeout).await };
+            cx.then(response, |server, cx, response| {
+                server.common.reads.on_response(request, read_index(response), cx.now());
+                server.serve_reads(cx);
+            });
+        } else if !std::mem::replace(&mut reads.is_request_scheduled, true) {
+            cx.then(cx.sleep(due - now), |server, cx, ()| {
+                server.common.reads.is_request_scheduled = false;
+                server.serve_reads(cx);
+            });
+        }
+    }
+
+    fn run_slice(&mut self, cx: &Cx) {
+        let applied = self.applied();
+        let end = cx.now() + SLICE;
+        while let Some(read) = self.common.reads.pop_due(applied) {
+            if !read.is_cancelled() {
+                read.run(self);
+                self.common.reads.served += 1;
+            }
+            if self.common.reads.has_due(applied) && cx.now() >= end {
+                self.common.reads.has_backlog = true;
+                let resume = |server: &mut Server, cx: &mut Cx| {
+                    server.common.reads.has_backlog = false;
+                    server.serve_reads(cx);
+                };
+                return devts::traces::untraced(|| cx.handle().post(resume));
+            }
+        }
+    }
+
+    /// Fails the reads that have timed out, or that an overload refuses.
+    pub(super) fn review_reads(&mut self, cx: &Cx) {
+        let now = cx.now();
+        self.common.reads.unconfirmed.tick(now);
+        for read in std::mem::take(&mut self.common.reads.suspended) {
+            read.unless_expired(&StoreError::NoMajority, now)
+                .into_iter()
+                .for_each(|read| self.accept_read(read));
+        }
+        let of_lag = self.error_of_lag();
+        let applied = self.applied();
+        let reads = &mut self.common.reads;
+        let busy = reads.review_queues(applied, &of_lag, now);
+        report_refusals(cx, busy, reads.is_overloaded(now).then_some(Excess::Reads));
+    }
+
+    /// Returns the error for a read whose index this node has not applied in time.
+    fn error_of_lag(&self) -> StoreError {
+        match self.phase.member() {
+            _ if self.is_disk_full() => StoreError::StorageFull,
+            Some(member) if member.is_applying_paused => StoreError::Busy,
+            _ => StoreError::NoMajority,
+        }
+    }
+}
+
+fn read_index(response: Result<ClientResponse, RequestError>) -> Result<u64, StoreError> {
+    match response {
+        Ok(ClientResponse::Read(index)) => Ok(index),
+        Ok(ClientResponse::Refused(refusal)) => Err(StoreError::of(refusal)),
+        Err(RequestError::Busy { .. } | RequestError::Full { .. }) => Err(StoreError::Busy),
+        Ok(ClientResponse::Write(_)) | Err(_) => Err(StoreError::NoMajority),
+    }
+}

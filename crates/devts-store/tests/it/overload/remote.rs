@@ -1,0 +1,73 @@
+//! The calls of a `RemoteStore`, of which a node of the store accepts only a limited number at once.
+
+use super::assert_survives_rush;
+use super::disk_machine::{CAPACITY, start};
+use crate::disk_machine::leader;
+use crate::disk_machine::ledger::COSTLY;
+use crate::hosts::{SECOND, with_hosts};
+use crate::load::Outcome;
+use bytes::Bytes;
+use devts::errors::RequestError;
+use devts::sim::{Fault, Machine};
+use devts::toolkit::to_cbor;
+use devts::{Process, Result};
+use devts_store::{RemoteStore, status};
+use futures_util::future::{join, join_all, try_join_all};
+
+async fn connect(host: &Machine) -> Result<RemoteStore> {
+    let process = Process::new("n1:4000,n2:4000,n3:4000").with_runtime(host.clone());
+    Ok(RemoteStore::connect(&process, "raft-store/ledger").await?)
+}
+
+async fn add_costly(store: &RemoteStore) -> Outcome {
+    match store.apply("ledger", to_cbor(&Bytes::from(COSTLY)).unwrap().into()).await {
+        Ok(_) => Outcome::Served,
+        Err(RequestError::Busy { .. }) => Outcome::Busy,
+        Err(error) if RemoteStore::may_have_happened(&error) => Outcome::Unknown,
+        Err(_) => Outcome::OtherError,
+    }
+}
+
+fn check(clients: usize, factor: u32) {
+    with_hosts(1, async |world, hosts| {
+        start(world, &hosts[..3]).await?;
+        let connect = async |index| connect(&world.machine(&format!("client{index}"))).await;
+        let stores = try_join_all((0..clients).map(connect)).await?;
+        let add = async |number: usize| add_costly(&stores[number % clients]).await;
+        let meanwhile = async {
+            world.sleep(25 * SECOND).await;
+            let statuses = status(stores[0].cluster()).await;
+            assert_eq!(statuses.iter().filter(|(_, status)| status.is_ok()).count(), 3);
+        };
+        join(assert_survives_rush(world, CAPACITY, factor, add), meanwhile).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn excess_of_one_client_is_refused() {
+    check(1, 2);
+}
+
+#[test]
+#[ignore = "slow"]
+fn excess_is_refused_whatever_the_rush() {
+    check(1, 10);
+    check(8, 2);
+    check(8, 10);
+}
+
+#[test]
+fn burst_completes_and_leaves_a_leader_that_has_frozen() {
+    with_hosts(2, async |world, hosts| {
+        let nodes = start(world, &hosts[..3]).await?;
+        let store = connect(&hosts[3]).await?;
+        try_join_all((0..2000).map(|_| store.get("key"))).await?;
+
+        world.apply(&Fault::pause(hosts[leader(world, &nodes).await].id(), 60 * SECOND))?;
+        let writes = join_all((0..500).map(|_| store.write("key", None, None))).await;
+        // Only the writes that were sent to the frozen node are lost.
+        assert!(writes.iter().filter(|write| write.is_err()).count() <= 256);
+        Ok(())
+    });
+}
