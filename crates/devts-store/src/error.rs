@@ -44,11 +44,10 @@ pub enum StoreError {
     /// be retried.
     ///
     /// Commands wait while the state machine has work for an eighth of their timeout, or while 8 MiB of them
-    /// are queued. Other calls wait while 1 024 map writes or 8 MiB are uncommitted, or while 192 calls are
-    /// being forwarded to another node. Lease operations are exempt.
+    /// are queued. Writes to the map wait while 1 024 of them or 8 MiB are uncommitted, or while 192 are being
+    /// forwarded to another node. Reads wait for the closures of earlier reads. Lease operations are exempt.
     ///
-    /// A call waits for three quarters of its timeout, and a command only for a tenth while an overload
-    /// lasts.
+    /// A call waits for at least three quarters of its timeout, but only for a tenth while an overload lasts.
     Busy,
     /// The key, value, command or state cannot be stored, or the call is not possible on this node or for
     /// this index. The method's documentation lists the cases.

@@ -2,7 +2,7 @@
 //!
 //! These items may change in any release, so `devts-nodes` depends on an exact version of this crate.
 
-pub use crate::api::handle::applied_index;
+pub use crate::api::handle::{applied_index, urgent};
 pub use crate::api::node::store_in_process;
 pub use crate::disk_machine::engine::Trial;
 pub use crate::remote::download::Download;

@@ -6,6 +6,7 @@ use super::machine::History;
 use super::mirror::Mirror;
 use devts_store::internal::applied_index;
 use devts_store::internal::attempt::first;
+use devts_store::internal::urgent;
 use devts_store::{StoreError, StoreHandle};
 use futures_util::FutureExt;
 use std::sync::Arc;
@@ -25,6 +26,7 @@ impl Drop for CloseOnDrop {
 
 /// Starts the task. It runs until the process no longer serves requests.
 pub(super) fn start(store: StoreHandle<History>, mirror: Arc<Mirror>) {
+    let store = urgent(&store); // all subscribers of this node wait for its reads
     let node = store.node().clone();
     let mirror = CloseOnDrop(mirror);
     let task = async move {

@@ -89,7 +89,7 @@ impl<M: Machine> StoreHandle<M> {
     ///
     /// - [`StoreError::Changed`] if the condition of [`Put::if_version`] does not hold.
     /// - [`StoreError::NoMajority`] if there was no leader with a quorum before the timeout.
-    /// - [`StoreError::Busy`] if too many writes were in flight, or a replica was behind, until the timeout.
+    /// - [`StoreError::Busy`] if the store gets more writes than it can commit.
     /// - [`StoreError::Full`] or [`StoreError::StorageFull`] if the map or the leader's disk is full.
     /// - [`StoreError::Invalid`] if the key exceeds 1 KiB or starts with a NUL character, or the value
     ///   exceeds 1 MiB.
@@ -136,7 +136,7 @@ impl<M: Machine> StoreHandle<M> {
     ///
     /// - [`StoreError::NoMajority`] if no leader had a quorum, or this node did not catch up, before the
     ///   timeout.
-    /// - [`StoreError::Busy`] if too many calls were in flight until the timeout.
+    /// - [`StoreError::Busy`] if this node gets more reads than it can run, or its machine is far behind.
     /// - [`StoreError::StorageFull`] if this node cannot catch up because its disk is full.
     /// - [`StoreError::Stopped`] if the node is stopping.
     /// - [`StoreError::InTurn`] if this is awaited in one of the node's own turns.
@@ -363,6 +363,7 @@ impl<M: Machine> StoreHandle<M> {
     /// - [`StoreError::NoMajority`] if this node has no state before the timeout, such as before the store is
     ///   bootstrapped, or if another store has superseded this one.
     /// - [`StoreError::StorageFull`] if it has none because its disk is full.
+    /// - [`StoreError::Busy`] if this node gets more reads than it can run.
     /// - [`StoreError::Panicked`] if the closure panics.
     /// - [`StoreError::Stopped`] and [`StoreError::InTurn`], as for [`StoreHandle::get`].
     ///
@@ -461,4 +462,9 @@ impl<M: Machine> StoreHandle<M> {
 /// Fails if the node has stopped.
 pub async fn applied_index<M: Machine>(store: &StoreHandle<M>) -> Result<u64, StoreError> {
     Ok(store.client.node().with(|server, _| server.applied()).await?)
+}
+
+/// Returns a handle whose commands and reads no overload refuses. It must have only a few in progress.
+pub fn urgent<M: Machine>(store: &StoreHandle<M>) -> StoreHandle<M> {
+    StoreHandle { node: store.node.clone(), client: store.client.clone().urgent() }
 }

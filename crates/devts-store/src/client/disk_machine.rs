@@ -4,7 +4,7 @@ use super::Client;
 use crate::error::StoreError;
 use crate::server::Server;
 use crate::server::context::Cx;
-use crate::server::reads::read::{Freshness, Priority};
+use crate::server::reads::read::Freshness;
 use futures_util::future::BoxFuture;
 
 impl Client {
@@ -16,8 +16,7 @@ impl Client {
                 let last = server.map_at(0).map_or(0, |map| map.machine.last());
                 server.wait_for_command(last)
             };
-            let mut applied =
-                self.read_replica(Freshness::Linearizable, Priority::Ordinary, wait_for_last_command).await?;
+            let mut applied = self.read_replica(Freshness::Linearizable, wait_for_last_command).await?;
             if let Some(outcome) = applied.try_recv().map_err(|_| StoreError::Stopped)? {
                 return outcome.map(drop);
             }

@@ -7,7 +7,6 @@ use crate::machine::erased::AnyMachine;
 use crate::machine::observers::{Observer, Scope};
 use crate::server::Server;
 use crate::server::reads::read::Freshness::{Any, Linearizable, Monotonic};
-use crate::server::reads::read::Priority::{Ordinary, Urgent};
 use crate::support::logging::warn_throttled;
 use bytes::Bytes;
 use devts::__private::ErasedFuture;
@@ -70,8 +69,8 @@ impl Client {
         let timeout = self.call_timeout;
         let deadline = self.node.now() + timeout;
         let (reply, outcome) = oneshot::channel();
-        if let Some(arrivals) = self.commands.push(Request { command, makes_room, timeout, deadline, reply })
-        {
+        let request = Request { command, makes_room, priority: self.priority, timeout, deadline, reply };
+        if let Some(arrivals) = self.commands.push(request) {
             // The turn serves all callers that follow, so it does not belong to the trace of this one.
             devts::traces::untraced(|| self.node.post(|server, cx| server.on_arrivals(arrivals, cx)));
         }
@@ -108,7 +107,11 @@ impl Client {
     #[inline(never)]
     pub(crate) fn store_id(&self) -> ErasedFuture<'_, Result<u64, StoreError>> {
         ErasedFuture::new(async move {
-            self.read_replica(Any, Urgent, |server| server.store_id()).await?.ok_or(StoreError::NoMajority)
+            self.clone()
+                .urgent()
+                .read_replica(Any, |server| server.store_id())
+                .await?
+                .ok_or(StoreError::NoMajority)
         })
     }
 
@@ -118,7 +121,7 @@ impl Client {
         T: Send + 'static,
         F: FnOnce(&dyn AnyMachine) -> T + Send + 'static,
     {
-        self.read_replica(Linearizable, Ordinary, |server| server.machine().read(read)).await?
+        self.read_replica(Linearizable, |server| server.machine().read(read)).await?
     }
 
     /// Reads the local state, which may be stale.
@@ -127,7 +130,7 @@ impl Client {
         T: Send + 'static,
         F: FnOnce(&dyn AnyMachine) -> T + Send + 'static,
     {
-        self.read_replica(Monotonic, Ordinary, |server| server.machine().read(read)).await?
+        self.read_replica(Monotonic, |server| server.machine().read(read)).await?
     }
 
     /// Streams the distinct values of a projection of the local state.
@@ -148,6 +151,6 @@ impl Client {
             server.machine().add_observer(scope, Box::new(Projection { closure, last: Some(last), values }));
             Ok(feed)
         };
-        self.read_replica(Monotonic, Urgent, observe).await?
+        self.read_replica(Monotonic, observe).await?
     }
 }

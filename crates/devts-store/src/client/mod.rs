@@ -14,11 +14,11 @@ use crate::machine::callers::inbox::Request;
 use crate::server::Server;
 use crate::server::context::Handle;
 use crate::server::reads::read::Freshness::Linearizable;
-use crate::server::reads::read::Priority::Ordinary;
 use crate::server::reads::read::Read;
 use crate::storage::map::{Namespace, Versioned, Write};
 use crate::support::inbox::Inbox;
 use crate::support::limits::{KEY_MAX, VALUE_MAX};
+use crate::support::overload::Priority;
 use crate::waiters::watchers::Change;
 use bytes::Bytes;
 use devts::Feed;
@@ -44,11 +44,18 @@ pub(crate) struct Client {
     reads: Arc<Inbox<Read>>,
     /// The timeout of a call.
     call_timeout: Duration,
+    priority: Priority,
 }
 
 impl Client {
     pub(crate) fn new(node: Handle) -> Client {
-        Client { commands: extension(&node), reads: extension(&node), node, call_timeout: TIMEOUT }
+        Client {
+            commands: extension(&node),
+            reads: extension(&node),
+            node,
+            call_timeout: TIMEOUT,
+            priority: Priority::Ordinary,
+        }
     }
 
     pub(crate) fn node(&self) -> &Handle {
@@ -61,6 +68,11 @@ impl Client {
         self
     }
 
+    /// See [`Priority::Urgent`].
+    pub(crate) fn urgent(self) -> Client {
+        Client { priority: Priority::Urgent, ..self }
+    }
+
     /// Validates a user's write, commits it, and returns its version.
     pub(crate) fn put(self, write: Write) -> BoxFuture<'static, Result<u64, StoreError>> {
         Box::pin(async move {
@@ -71,19 +83,19 @@ impl Client {
 
     pub(crate) fn get(&self, key: &str) -> BoxFuture<'_, Result<Option<Versioned>, StoreError>> {
         let key = key.to_owned();
-        Box::pin(
-            self.read_replica(Linearizable, Ordinary, move |server| server.map_at(0)?.get(&key).cloned()),
-        )
+        Box::pin(self.read_replica(Linearizable, move |server| server.map_at(0)?.get(&key).cloned()))
     }
 
     pub(crate) fn scan(&self, prefix: &str) -> BoxFuture<'_, Result<Entries, StoreError>> {
         let prefix = prefix.to_owned();
-        Box::pin(self.read_replica(Linearizable, Ordinary, move |server| entries(server, &prefix)))
+        Box::pin(self.read_replica(Linearizable, move |server| entries(server, &prefix)))
     }
 
     pub(crate) fn watch(&self, prefix: &str) -> BoxFuture<'_, Result<(Entries, Feed<Change>), StoreError>> {
         let prefix = prefix.to_owned();
-        Box::pin(self.read_urgently(move |server| (entries(server, &prefix), server.watch(prefix))))
+        Box::pin(
+            self.read_replica(Linearizable, move |server| (entries(server, &prefix), server.watch(prefix))),
+        )
     }
 
     fn time_until(&self, deadline: Duration) -> Duration {

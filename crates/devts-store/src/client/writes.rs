@@ -10,7 +10,7 @@ use crate::server::context::Cx;
 use crate::server::{MAX_CALLS, Server};
 use crate::status::leader::KnownLeader;
 use crate::storage::map::{Namespace, Write, WriteOutcome};
-use crate::support::gate::{Applicant, Gate};
+use crate::support::gate::{Applicant, Gate, Refused, Ticket};
 use crate::support::overload::Excess;
 use crate::waiters::writers::MAX_WRITES;
 use devts::__private::Waiting;
@@ -95,27 +95,20 @@ impl Client {
         let limit = if extension::<KnownLeader>(&self.node).is_local() { MAX_WRITES } else { MAX_CALLS };
         let started = self.node.now();
         let call = Applicant { bytes: write.len(), limit, started, timeout: self.call_timeout };
-        let Some(ticket) = gate.enter(&self.node, call).await else {
-            if !gate.is_overloaded(self.node.now())
-                && !self.node.with(|server, _| server.accepts_calls()).await?
-            {
-                return Err(StoreError::NoMajority);
-            }
-            gate.report_refusal(&self.node, Excess::Writes);
-            return Err(StoreError::Busy);
+        let result = match gate.enter(&self.node, call).await {
+            Ok(ticket) => self.write_since(write, started, self.call_timeout, Some(ticket)).await,
+            Err(Refused::Congested) => Err(StoreError::Busy),
+            Err(Refused::Stalled) => Err(StoreError::NoMajority),
         };
-        let result = self.write_since(write, started, self.call_timeout).await;
-        match result {
-            Ok(_) | Err(StoreError::Changed { .. }) => ticket.served(),
-            Err(StoreError::Busy) => gate.report_refusal(&self.node, Excess::Writes),
-            Err(_) => {}
+        if result == Err(StoreError::Busy) {
+            gate.report_refusal(&self.node, Excess::Writes);
         }
         result
     }
 
     /// Commits a write within the given timeout, and returns its version.
     pub(crate) async fn write(&self, write: Write, timeout: Duration) -> Result<u64, StoreError> {
-        self.write_since(write, self.node.now(), timeout).await
+        self.write_since(write, self.node.now(), timeout, None).await
     }
 
     /// Retries until the timeout, but only while the write is certain to have had no effect.
@@ -124,6 +117,7 @@ impl Client {
         write: Write,
         started: Duration,
         timeout: Duration,
+        mut ticket: Option<Ticket>,
     ) -> Result<u64, StoreError> {
         let mut refused = StoreError::NoMajority;
         loop {
@@ -144,15 +138,17 @@ impl Client {
                     Err(why) => ClientResponse::Refused(why),
                 };
                 match response {
-                    ClientResponse::Write(WriteOutcome::Applied(version)) => return Ok(version),
-                    ClientResponse::Write(WriteOutcome::Conflict(now)) => {
-                        return Err(StoreError::Changed { now });
+                    ClientResponse::Write(outcome) => {
+                        ticket.into_iter().for_each(Ticket::served);
+                        return version_of(outcome);
                     }
                     ClientResponse::Refused(Refusal::Full) => return Err(StoreError::Full),
                     ClientResponse::Refused(why) => refused = StoreError::of(why),
                     ClientResponse::Read(_) => return Err(StoreError::Unknown),
                 }
             }
+            // The deletes that would free up space must not wait behind this write.
+            ticket.take_if(|_| refused == StoreError::StorageFull);
             self.node.sleep(RETRY).await;
         }
     }
@@ -170,7 +166,7 @@ impl Client {
     ///
     /// The leader reports the write's log position before it is committed. If the leader then fails, this
     /// node learns the outcome from the entry that it applies at that position, and the caller is spared an
-    /// `Unknown`. If catching up with a working leader reveals neither, waiting longer would not either.
+    /// `Unknown`. If the position is still unknown once this node has caught up, it stays so.
     async fn forward(
         &self,
         route: Route,
@@ -219,5 +215,12 @@ impl Client {
                 return;
             }
         }
+    }
+}
+
+fn version_of(outcome: WriteOutcome) -> Result<u64, StoreError> {
+    match outcome {
+        WriteOutcome::Applied(version) => Ok(version),
+        WriteOutcome::Conflict(now) => Err(StoreError::Changed { now }),
     }
 }

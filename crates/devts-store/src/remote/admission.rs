@@ -1,8 +1,9 @@
 //! Lets the calls of a [`RemoteStore`] wait at their own node, while the store's node has enough of them.
 
 use super::RemoteStore;
+use crate::compat::error_code;
 use crate::error::StoreError;
-use crate::support::gate::{Applicant, Gate, Ticket};
+use crate::support::gate::{Applicant, Gate, Refused, Ticket};
 use crate::support::overload::Excess;
 use crate::support::sync::lock;
 use devts::NodeId;
@@ -37,9 +38,15 @@ impl RemoteStore {
         let requests = self.cluster.config().engine.requests;
         let call = Applicant { bytes, limit: requests - requests / 16, started, timeout: self.timeout };
         let gate = extension::<Gates>(&self.cluster).get(node);
-        gate.enter(&self.cluster, call).await.ok_or_else(|| {
-            gate.report_refusal(&self.cluster, Excess::RemoteCalls);
-            RequestError::Busy { to: node }
+        gate.enter(&self.cluster, call).await.map_err(|refused| match refused {
+            Refused::Congested => {
+                gate.report_refusal(&self.cluster, Excess::RemoteCalls);
+                RequestError::Busy { to: node }
+            }
+            Refused::Stalled => RequestError::Remote {
+                to: node,
+                text: error_code::encode(&StoreError::NoMajority).to_string(),
+            },
         })
     }
 }

@@ -201,7 +201,7 @@ impl RemoteStore {
                     Either::Left((ticket, _)) => ticket?,
                     Either::Right(_) => continue,
                 };
-                // The calls that have made way may have left a node that no longer works.
+                // The capacity may be free only because other calls have moved to another node.
                 if replicas.has_moved_from(node, &failed) && self.cluster.now() < deadline {
                     continue;
                 }
@@ -259,10 +259,12 @@ impl RemoteStore {
         event: &impl Fn(u64) -> E,
     ) -> Result<E::Reply, RequestError> {
         let event = event(timeout.as_millis() as u64);
-        let reply =
-            self.cluster.request(node, event).timeout(timeout.saturating_add(ROUND_TRIP_MARGIN)).await?;
-        ticket.served();
-        Ok(reply)
+        let result =
+            self.cluster.request(node, event).timeout(timeout.saturating_add(ROUND_TRIP_MARGIN)).await;
+        if !result.as_ref().is_err_and(is_fault_of_node) {
+            ticket.served();
+        }
+        result
     }
 
     /// Returns the node for an exchange of several messages, which must all go to the same node.

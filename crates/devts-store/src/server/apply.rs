@@ -21,7 +21,7 @@ const TURN_BYTES: usize = 8 << 20;
 /// The minimum size that an entry is charged against that budget.
 const MIN_ENTRY_BYTES: usize = 4 << 10;
 /// The time after which a turn applies no further entry, so that heartbeats continue between slow commands.
-const TURN_TIME: Duration = Duration::from_millis(20);
+pub(super) const TURN_TIME: Duration = Duration::from_millis(20);
 
 impl Member {
     /// Sends the packets and applies the entries. Returns `Break` if the turn's budget is used up, after

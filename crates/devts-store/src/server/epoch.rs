@@ -9,7 +9,7 @@
 //! | [`Epoch::guard`] | the server, in the same phase | while the epoch lasts |
 //! | `Cx::then` alone | the server, in any phase | always |
 //!
-//! The last form is only for work that belongs to [`Common`]: the commands of local callers, uploads and
+//! The last form is only for work that belongs to [`Common`]: the calls of local callers, uploads and
 //! notes. Dropping one of these completions would leave its owner waiting. [`Polled`](super::polled::Polled)
 //! work needs no epoch, because it is dropped with the state that owns it.
 //!

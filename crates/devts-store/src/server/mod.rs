@@ -146,11 +146,6 @@ impl Server {
         self.common.permit()
     }
 
-    /// See [`Member::accepts_calls`].
-    pub(crate) fn accepts_calls(&self) -> bool {
-        self.phase.member().is_some_and(Member::accepts_calls)
-    }
-
     pub(crate) fn is_superseded(&self) -> bool {
         self.phase.known().is_superseded()
     }

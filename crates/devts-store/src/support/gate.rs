@@ -47,15 +47,27 @@ pub(crate) struct Ticket {
     cost: usize,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Refused {
+    Congested,
+    /// The receiver has served no call meanwhile.
+    Stalled,
+}
+
 impl Gate {
-    /// Waits until the call may be sent. Returns `None` if it is refused, because it has waited too long.
-    pub(crate) async fn enter(self: &Arc<Gate>, node: &Cluster, call: Applicant) -> Option<Ticket> {
+    /// Waits until the call may be sent. Fails if it has to wait too long.
+    pub(crate) async fn enter(self: &Arc<Gate>, node: &Cluster, call: Applicant) -> Result<Ticket, Refused> {
         let (ticket, admission) = self.enqueue(call.bytes.clamp(CAPACITY / call.limit, CAPACITY));
-        let Some(admission) = admission else { return Some(ticket) };
+        let Some(admission) = admission else { return Ok(ticket) };
+        let served = lock(&self.0).served;
         let waiting = || Waiting { waited: node.now().saturating_sub(call.started), timeout: call.timeout };
         let is_admitted = node.with_timeout(waiting().time_until_late(), admission).await.is_ok();
         let must_refuse = self.must_refuse(waiting(), node.now());
-        (is_admitted && !must_refuse).then_some(ticket)
+        match (must_refuse, is_admitted) {
+            (false, true) => Ok(ticket),
+            (false, false) if lock(&self.0).served == served => Err(Refused::Stalled),
+            _ => Err(Refused::Congested),
+        }
     }
 
     pub(crate) fn is_overloaded(&self, now: Duration) -> bool {

@@ -1,9 +1,17 @@
-//! Reports the calls that an overload has refused.
+//! Which calls an overload refuses, and how that is reported.
 
 use super::logging::warn_throttled;
 use devts::Cluster;
 
 const LOG_TARGET: &str = "devts_nodes::store::overload";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Priority {
+    /// No overload refuses the call, and a read also overtakes the ordinary ones. This is for the few calls
+    /// whose failure would cause more work, such as those that keep a lease or a job.
+    Urgent,
+    Ordinary,
+}
 
 /// The kind of call of which there are too many.
 #[derive(Clone, Copy, Debug)]

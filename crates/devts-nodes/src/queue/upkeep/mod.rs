@@ -16,6 +16,7 @@ use super::shared::Shared;
 use devts::Cluster;
 use devts_store::StoreHandle;
 use devts_store::internal::attempt::first;
+use devts_store::internal::urgent;
 use std::fmt::Display;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -25,7 +26,7 @@ pub(super) fn start(store: &StoreHandle<Queues>) {
     if Shared::of(node).is_upkeep_started.swap(true, Relaxed) {
         return;
     }
-    let store = store.clone();
+    let store = urgent(store);
     let task = async move {
         first(claim_expiry::run(&store), first(alarms::run(&store), unattended::run(&store))).await;
     };

@@ -19,6 +19,7 @@ use claim_loop::ClaimLoop;
 use context::Context;
 use devts_store::StoreHandle;
 use devts_store::internal::attempt::first;
+use devts_store::internal::urgent;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use handler::Handler;
@@ -97,7 +98,8 @@ impl Workers {
         let (stop, stop_request) = oneshot::channel();
         let (alive, stopped) = oneshot::channel();
         let context = Context {
-            store: store.clone(),
+            // A worker whose renewals were refused would lose its jobs, which would then run twice.
+            store: urgent(store),
             queue: queue.into(),
             policy,
             stop: stop_request.shared(),

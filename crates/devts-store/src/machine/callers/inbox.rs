@@ -3,6 +3,7 @@
 use crate::error::StoreError;
 use crate::machine::erased::AnyReply;
 use crate::support::inbox::{self, Queued};
+use crate::support::overload::Priority;
 use bytes::{Bytes, BytesMut};
 use devts::__private::Waiting;
 use futures_channel::oneshot::Sender;
@@ -22,6 +23,7 @@ pub(crate) type Outcome = Result<Box<dyn AnyReply>, StoreError>;
 pub(crate) struct Request {
     pub(crate) command: Bytes,
     pub(crate) makes_room: bool,
+    pub(crate) priority: Priority,
     pub(crate) timeout: Duration,
     pub(crate) deadline: Duration,
     /// Dropped without an outcome if the node stops.
@@ -72,7 +74,11 @@ pub(super) mod tests {
     pub(in crate::machine::callers) fn request(command: impl Into<Bytes>) -> (Request, Receiver<Outcome>) {
         let (reply, outcome) = channel();
         let command = command.into();
-        (Request { command, makes_room: false, timeout: DEADLINE, deadline: DEADLINE, reply }, outcome)
+        let priority = Priority::Ordinary;
+        (
+            Request { command, makes_room: false, priority, timeout: DEADLINE, deadline: DEADLINE, reply },
+            outcome,
+        )
     }
 
     #[test]

@@ -14,7 +14,7 @@ use crate::server::common::Common;
 use crate::server::context::Cx;
 use crate::server::host::condition::Hold;
 use crate::server::member::Member;
-use crate::support::overload::{Excess, report_refusals};
+use crate::support::overload::{Excess, Priority, report_refusals};
 use std::time::Duration;
 
 /// Why commands cannot be sent now, apart from an upgrade.
@@ -83,7 +83,8 @@ impl Server {
             };
             let is_busy = *error == StoreError::Busy;
             let waiting = call.request.waiting(now);
-            let must_fail = (is_busy && overload.must_refuse(waiting, served, now)) || waiting.is_late();
+            let is_excess = is_busy && call.request.priority == Priority::Ordinary;
+            let must_fail = (is_excess && overload.must_refuse(waiting, served, now)) || waiting.is_late();
             busy += u64::from(must_fail && is_busy);
             must_fail.then(|| error.clone())
         });

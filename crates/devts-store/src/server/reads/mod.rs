@@ -11,20 +11,21 @@ pub(crate) mod read;
 mod unconfirmed;
 
 use super::Server;
+use super::apply::TURN_TIME;
 use super::context::Cx;
 use crate::error::StoreError;
 use crate::raft::message::{ClientRequest, ClientResponse};
 use crate::support::inbox::{Arrivals, Queued};
-use crate::support::overload::{Excess, report_refusals};
+use crate::support::overload::{Excess, Priority, report_refusals};
 use devts::__private::Overload;
 use devts::errors::RequestError;
 use queue::Queue;
-use read::{Freshness, Priority, Read};
+use read::{Freshness, Read};
 use std::fmt;
 use std::time::Duration;
 use unconfirmed::{IndexRequest, Leader, Unconfirmed};
 
-/// The time after which a turn runs no further read.
+/// The time after which a turn runs no further read. While commands take whole turns, reads get as much.
 const SLICE: Duration = Duration::from_millis(2);
 /// How long a request for a read index waits at least. It also serves reads that are more patient than its
 /// last one.
@@ -160,7 +161,7 @@ impl Server {
 
     fn run_slice(&mut self, cx: &Cx) {
         let applied = self.applied();
-        let end = cx.now() + SLICE;
+        let end = cx.now() + if self.is_applying_paused() { TURN_TIME } else { SLICE };
         while let Some(read) = self.common.reads.pop_due(applied) {
             if !read.is_cancelled() {
                 read.run(self);
@@ -195,11 +196,17 @@ impl Server {
 
     /// Returns the error for a read whose index this node has not applied in time.
     fn error_of_lag(&self) -> StoreError {
-        match self.phase.member() {
-            _ if self.is_disk_full() => StoreError::StorageFull,
-            Some(member) if member.is_applying_paused => StoreError::Busy,
-            _ => StoreError::NoMajority,
+        if self.is_disk_full() {
+            StoreError::StorageFull
+        } else if self.is_applying_paused() {
+            StoreError::Busy
+        } else {
+            StoreError::NoMajority
         }
+    }
+
+    fn is_applying_paused(&self) -> bool {
+        self.phase.member().is_some_and(|member| member.is_applying_paused)
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::error::StoreError;
 use crate::server::Server;
 use crate::support::inbox::Queued;
+use crate::support::overload::Priority;
 use devts::__private::{Scope, Waiting};
 use futures_channel::oneshot::Sender;
 use std::time::Duration;
@@ -20,13 +21,6 @@ pub(crate) enum Freshness {
     Monotonic,
     /// Any entry.
     Any,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Priority {
-    /// Overtakes the ordinary reads, and no overload refuses it. For leases, operators and subscriptions.
-    Urgent,
-    Ordinary,
 }
 
 /// A closure together with the way to its caller, who gets [`StoreError::Stopped`] if this is dropped.

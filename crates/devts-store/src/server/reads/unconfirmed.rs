@@ -117,6 +117,7 @@ impl Unconfirmed {
         let error = self.requests.error.as_ref().unwrap_or(&StoreError::NoMajority);
         let keep = |(number, read): (u64, Read)| Some((number, read.unless_expired(error, now)?));
         self.reads = std::mem::take(&mut self.reads).into_iter().filter_map(keep).collect();
+        self.requests.error.take_if(|_| self.reads.is_empty());
         self.requests.is_paused = false;
     }
 }

@@ -8,7 +8,7 @@ use devts::rt::File;
 use devts::sim::{self, Shared, World};
 use devts::{Process, Result};
 use devts_store::{At, DiskMachine, Machine, OnDisk, Snapshot, Store, StoreError, StoreHandle};
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::{join, join_all, try_join_all};
 use serde::{Deserialize, Serialize};
 
 const VOLUME: u64 = 12_000_000;
@@ -170,8 +170,12 @@ fn store_on_full_volumes_refuses_at_once_and_reports_it_until_they_grow() {
         let started = world.now();
         assert_eq!(nodes[1].insert().await, Err(StoreError::StorageFull));
         assert!(world.now() - started < SECOND / 4);
-        assert_eq!(nodes[1].store.put("other", "value").await, Err(StoreError::StorageFull));
-        nodes[1].store.delete("key").await?;
+        // These are more than a node has in flight, and must not keep the deletion waiting.
+        let put = async |_| nodes[1].store.within(SECOND).put("other", [0; 100_000]).await;
+        let delete = async { nodes[1].store.within(SECOND).delete("key").await };
+        let (puts, deleted) = join(join_all((0..100).map(put)), delete).await;
+        assert!(puts.iter().all(Result::is_err) && puts.contains(&Err(StoreError::StorageFull)));
+        deleted?;
         let reason = nodes[2].process.ready().unwrap_err().to_string();
         assert!(reason.contains("nearly full"), "{reason}");
         assert!(logs::count("nearly full") >= 3);

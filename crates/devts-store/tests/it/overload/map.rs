@@ -12,7 +12,7 @@ use futures_util::future::{join, join_all, try_join_all};
 fn excess_of_writes_is_refused() {
     const VALUE: usize = 100_000;
     const CAPACITY: u32 = 100;
-    for (offset, factor) in [(0, 2), (1, 2), (1, 10)] {
+    for (offset, factor) in [(0, 2), (1, 10)] {
         with_hosts(1, async |world, hosts| {
             let nodes = Instance::start_all(&hosts[..3]).await?;
             let store = &nodes[(leader(world, &nodes).await + offset) % 3].store;

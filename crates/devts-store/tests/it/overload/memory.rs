@@ -7,6 +7,7 @@ use crate::hosts::{SECOND, with_hosts};
 use crate::load::Outcome;
 use devts::Result;
 use devts::sim::{self, Fault, Shared, World};
+use devts_store::internal::urgent;
 use devts_store::{At, Machine, Store, StoreHandle};
 use futures_util::future::{join, try_join_all};
 use serde::{Deserialize, Serialize};
@@ -61,10 +62,13 @@ fn check(index: usize, factor: u32, call: impl AsyncFn(&StoreHandle<Counter>) ->
         });
         world.sleep(SECOND).await;
         let meanwhile = async {
-            world.sleep(25 * SECOND).await;
+            world.sleep(20 * SECOND).await;
             assert_reports_overload(store.node()).await;
             store.put("map", "works").await.unwrap();
-            store.observe(|counter| counter.0).await.unwrap();
+            for _ in 0..2 {
+                urgent(store).apply(1).await.unwrap();
+                urgent(store).read(costly_read).await.unwrap();
+            }
         };
         join(assert_survives_rush(world, CAPACITY, factor, async |_| call(store).await), meanwhile).await;
         assert_eq!(store.leader().unwrap().term, term);

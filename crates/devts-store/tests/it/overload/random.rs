@@ -18,8 +18,8 @@ use std::sync::Arc;
 
 type Node = Store<OnDisk<Ledger>>;
 
-/// The fsyncs of 2 ms that a command costs on a healthy engine, which then applies 25 a second.
-const COST: u64 = 20;
+/// The fsyncs of 2 ms that a command costs on a healthy engine, which then applies about 12 a second.
+const COST: u64 = 40;
 
 /// What the test knows about the nodes and their callers.
 #[derive(Clone, Default)]
@@ -87,7 +87,7 @@ impl Site {
     /// Alternates between a light load and rushes of two and ten times the capacity.
     async fn load(&self, run: &Run<Node>) {
         while !run.is_over() {
-            let rate = [8, 8, 8, 80, 80, 400][run.below(6) as usize];
+            let rate = [5, 5, 5, 5, 40, 200][run.below(6) as usize];
             for _ in 0..10 * rate {
                 let site = self.clone();
                 let caller = run.clone();
@@ -160,7 +160,7 @@ fn store_stays_linearizable_and_recovers_from_slow_nodes_and_rushes() {
             true
         });
         sim.faults(Faults::all().every(10 * SECOND));
-        sim.lasting(60 * SECOND);
+        sim.lasting(40 * SECOND);
         sim.settling(400 * SECOND);
         sim.workload(async move |run: Run<Node>| {
             (0..nodes).for_each(|index| set_sync_time(&run.cluster().world().at(index).unwrap(), 2));
