@@ -43,9 +43,9 @@ pub enum StoreError {
     /// The store is overloaded, or the replica of this node or of the leader is too far behind. The call can
     /// be retried.
     ///
-    /// Commands wait while the state machine has work for an eighth of their timeout, or while 8 MiB of them
-    /// are queued. Writes to the map wait while 1 024 of them or 8 MiB are uncommitted, or while 192 are being
-    /// forwarded to another node. Reads wait for the closures of earlier reads. Lease operations are exempt.
+    /// Commands wait while the state machine has work for an eighth of their timeout, and writes to the map
+    /// while 1 024 are uncommitted or 192 are being forwarded. Both also wait while 8 MiB are in flight, or less
+    /// on a slow disk or link. Reads wait for the closures of earlier reads. Lease operations are exempt.
     ///
     /// A call waits for at least three quarters of its timeout, but only for a tenth while an overload lasts.
     Busy,

@@ -16,4 +16,4 @@ pub use crate::status::{status_rank, status_within};
 pub use crate::storage::archive::{Archive, ArchiveWriter, KV, Section, StoreFile};
 pub use crate::storage::backup::SKIPPED_VERSIONS;
 pub use crate::support::logging::escape_controls;
-pub use crate::support::{attempt, feed, hash, limits, network, remote, resume, stall, stamp, sync};
+pub use crate::support::{attempt, feed, gate, hash, limits, network, remote, resume, stall, stamp, sync};

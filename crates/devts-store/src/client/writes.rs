@@ -139,7 +139,7 @@ impl Client {
                 };
                 match response {
                     ClientResponse::Write(outcome) => {
-                        ticket.into_iter().for_each(Ticket::served);
+                        ticket.into_iter().for_each(|ticket| ticket.served(self.node.now()));
                         return version_of(outcome);
                     }
                     ClientResponse::Refused(Refusal::Full) => return Err(StoreError::Full),

@@ -262,7 +262,7 @@ impl RemoteStore {
         let result =
             self.cluster.request(node, event).timeout(timeout.saturating_add(ROUND_TRIP_MARGIN)).await;
         if !result.as_ref().is_err_and(is_fault_of_node) {
-            ticket.served();
+            ticket.served(self.cluster.now());
         }
         result
     }

@@ -1,8 +1,9 @@
-//! Limits the requests that a client has in flight, and lets further ones wait in arrival order.
+//! Limits the calls that a client has in flight, and lets further ones wait in arrival order.
 //!
-//! The receiver would refuse them anyway. But their retries would add to its load, would let any call
-//! overtake any other, and would leave no capacity for the requests of leases, elections and the status.
+//! Here they can still be refused without any effect. If they polled their receiver instead, the retries would
+//! add to its load, and would leave no capacity for the requests of leases, elections and the status.
 
+use super::byte_limit::{ByteLimit, Flight};
 use super::overload::{Excess, report_refusals};
 use super::sync::lock;
 use devts::__private::{Overload, Waiting};
@@ -12,65 +13,85 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// The size of the requests in flight. A leader takes no more than this either.
-const CAPACITY: usize = 8 << 20;
-
 /// A call that wants to pass a [`Gate`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Applicant {
-    pub(crate) bytes: usize,
+pub struct Applicant {
+    pub bytes: usize,
     /// How many such calls may be in flight, however small they are.
-    pub(crate) limit: usize,
-    pub(crate) started: Duration,
-    pub(crate) timeout: Duration,
+    pub limit: usize,
+    pub started: Duration,
+    pub timeout: Duration,
 }
 
 /// Each waiting call belongs to a caller, and leaves the queue when that caller gives up.
 #[derive(Debug, Default)]
-pub(crate) struct Gate(Mutex<State>);
+pub struct Gate(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    used: usize,
-    /// The cost of each waiting call, by its number. Dropping the sender admits the call.
-    waiting: BTreeMap<u64, (usize, oneshot::Sender<()>)>,
+    /// The number and the size of the calls in flight.
+    calls: usize,
+    bytes: usize,
+    byte_limit: ByteLimit,
+    /// The waiting calls by their numbers. Dropping the sender admits the call.
+    waiting: BTreeMap<u64, (Applicant, oneshot::Sender<()>)>,
     last_number: u64,
     served: u64,
     overload: Overload,
 }
 
+impl State {
+    /// Counts a call as in flight if it fits.
+    fn try_admit(&mut self, call: Applicant) -> bool {
+        let fits =
+            self.calls == 0 || (self.calls < call.limit && self.bytes + call.bytes <= self.byte_limit.get());
+        if fits {
+            self.calls += 1;
+            self.bytes += call.bytes;
+        }
+        fits
+    }
+}
+
 /// A place in the queue, and later a share of the capacity. Dropping it gives up either.
 #[derive(Debug)]
-pub(crate) struct Ticket {
+pub struct Ticket {
     gate: Arc<Gate>,
     number: u64,
-    cost: usize,
+    bytes: usize,
+    has_waited: bool,
+    /// Set once the call has passed.
+    flight: Option<Flight>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refused {
+pub enum Refused {
     Congested,
     /// The receiver has served no call meanwhile.
     Stalled,
 }
 
 impl Gate {
-    /// Waits until the call may be sent. Fails if it has to wait too long.
-    pub(crate) async fn enter(self: &Arc<Gate>, node: &Cluster, call: Applicant) -> Result<Ticket, Refused> {
-        let (ticket, admission) = self.enqueue(call.bytes.clamp(CAPACITY / call.limit, CAPACITY));
-        let Some(admission) = admission else { return Ok(ticket) };
+    /// Waits until the call may be sent.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the call has to wait too long.
+    pub async fn enter(self: &Arc<Gate>, node: &Cluster, call: Applicant) -> Result<Ticket, Refused> {
+        let (ticket, admission) = self.enqueue(call);
+        let Some(admission) = admission else { return Ok(ticket.sent(call, node.now())) };
         let served = lock(&self.0).served;
         let waiting = || Waiting { waited: node.now().saturating_sub(call.started), timeout: call.timeout };
         let is_admitted = node.with_timeout(waiting().time_until_late(), admission).await.is_ok();
         let must_refuse = self.must_refuse(waiting(), node.now());
         match (must_refuse, is_admitted) {
-            (false, true) => Ok(ticket),
+            (false, true) => Ok(ticket.sent(call, node.now())),
             (false, false) if lock(&self.0).served == served => Err(Refused::Stalled),
             _ => Err(Refused::Congested),
         }
     }
 
-    pub(crate) fn is_overloaded(&self, now: Duration) -> bool {
+    pub fn is_overloaded(&self, now: Duration) -> bool {
         lock(&self.0).overload.is_overloaded(now)
     }
 
@@ -80,16 +101,22 @@ impl Gate {
     }
 
     /// Also returns what the call has to wait for, unless it is admitted at once.
-    fn enqueue(self: &Arc<Gate>, cost: usize) -> (Ticket, Option<oneshot::Receiver<()>>) {
+    fn enqueue(self: &Arc<Gate>, call: Applicant) -> (Ticket, Option<oneshot::Receiver<()>>) {
         let mut state = lock(&self.0);
         state.last_number += 1;
-        let ticket = Ticket { gate: self.clone(), number: state.last_number, cost };
-        if state.waiting.is_empty() && state.used + cost <= CAPACITY {
-            state.used += cost;
+        let has_waited = !(state.waiting.is_empty() && state.try_admit(call));
+        let ticket = Ticket {
+            gate: self.clone(),
+            number: state.last_number,
+            bytes: call.bytes,
+            has_waited,
+            flight: None,
+        };
+        if !has_waited {
             return (ticket, None);
         }
         let (sender, admission) = oneshot::channel();
-        state.waiting.insert(ticket.number, (cost, sender));
+        state.waiting.insert(ticket.number, (call, sender));
         (ticket, Some(admission))
     }
 
@@ -100,9 +127,20 @@ impl Gate {
 }
 
 impl Ticket {
+    fn sent(mut self, call: Applicant, now: Duration) -> Ticket {
+        self.flight = Some(Flight { sent_at: now, bytes: lock(&self.gate.0).bytes, timeout: call.timeout });
+        self
+    }
+
+    pub fn has_waited(&self) -> bool {
+        self.has_waited
+    }
+
     /// Ends a call that the receiver has served. Without such calls, a long queue is an outage.
-    pub(crate) fn served(self) {
-        lock(&self.gate.0).served += 1;
+    pub fn served(self, now: Duration) {
+        let mut state = lock(&self.gate.0);
+        state.served += 1;
+        self.flight.into_iter().for_each(|flight| state.byte_limit.on_end(flight, now));
     }
 }
 
@@ -110,33 +148,38 @@ impl Drop for Ticket {
     fn drop(&mut self) {
         // Dropping these wakes their tasks, so they outlast the lock.
         let mut admitted = Vec::new();
-        let State { used, waiting, .. } = &mut *lock(&self.gate.0);
-        if waiting.remove(&self.number).is_none() {
-            *used -= self.cost;
+        let mut state = lock(&self.gate.0);
+        if state.waiting.remove(&self.number).is_none() {
+            state.calls -= 1;
+            state.bytes -= self.bytes;
         }
-        while let Some(next) = waiting.first_entry().filter(|next| *used + next.get().0 <= CAPACITY) {
-            let (cost, sender) = next.remove();
-            *used += cost;
-            admitted.push(sender);
+        while let Some(&(next, _)) = state.waiting.values().next()
+            && state.try_admit(next)
+        {
+            admitted.extend(state.waiting.pop_first());
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Arc, CAPACITY, Gate, lock};
+    use super::{Applicant, Arc, Duration, Gate, lock};
+
+    fn call(bytes: usize) -> Applicant {
+        Applicant { bytes, limit: 10, started: Duration::ZERO, timeout: Duration::MAX }
+    }
 
     #[test]
     fn calls_pass_in_order_and_cancelled_ones_keep_no_capacity() {
         let gate = Arc::new(Gate::default());
-        let (first, _) = gate.enqueue(CAPACITY / 2);
-        let (large, _) = gate.enqueue(CAPACITY);
-        let (small, admission) = gate.enqueue(1);
+        let (first, _) = gate.enqueue(call(4 << 20));
+        let (large, _) = gate.enqueue(call(8 << 20));
+        let (small, admission) = gate.enqueue(call(1));
         let mut admission = admission.expect("it must not overtake the large call");
         assert_eq!(admission.try_recv(), Ok(None));
         drop(large);
         assert!(admission.try_recv().is_err());
         drop((first, small));
-        assert_eq!(lock(&gate.0).used, 0);
+        assert_eq!(lock(&gate.0).bytes, 0);
     }
 }

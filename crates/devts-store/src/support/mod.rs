@@ -4,8 +4,9 @@
 
 pub mod attempt;
 pub(crate) mod busy;
+pub(crate) mod byte_limit;
 pub mod feed;
-pub(crate) mod gate;
+pub mod gate;
 pub mod hash;
 pub(crate) mod inbox;
 pub mod limits;

@@ -27,7 +27,7 @@ impl Excess {
     pub(crate) fn describe(self) -> &'static str {
         match self {
             Excess::Commands => {
-                "the store is overloaded: this replica gets more commands than its state machine can apply, \
+                "the store is overloaded: this replica gets more commands than can be committed and applied, \
                  and refuses the excess with `Busy`. Send fewer commands, or make them cheaper"
             }
             Excess::Reads => {

@@ -15,6 +15,7 @@ const LAYERS: &[&str] = &[
     "support::sync",
     "support::inbox",
     "support::overload",
+    "support::byte_limit",
     "support::gate",
     "support::attempt",
     "support::stamp",

@@ -16,7 +16,7 @@ use std::time::Duration;
 /// How often calls must have been late, with a served one in between, before the queue is overloaded.
 const ROUNDS: u32 = 4;
 
-/// No request fails with `Busy` sooner than this, so that a caller which retries at once does not spin.
+/// The pause before a request fails with `Busy`, so that a caller which retries at once does not spin.
 pub(crate) const MIN_WAIT: Duration = Duration::from_millis(10);
 
 /// A call that is waiting in a queue.

@@ -16,6 +16,7 @@ use super::check::Verifier;
 use super::erased::AnyReply;
 use crate::error::StoreError;
 use crate::storage::record::Position;
+use crate::support::byte_limit::{ByteLimit, Flight};
 use call::{Call, Pause};
 use gathering::Gathering;
 use inbox::{Arrivals, Outcome};
@@ -25,8 +26,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use window::Window;
 
-/// The size of the sent commands beyond which further ones wait.
-const MAX_SENT_BYTES: usize = 8 << 20;
 /// The target size of a batch. The last command may exceed it.
 const BATCH_BYTES: usize = 256 << 10;
 /// The size that is charged against a batch per command, in addition to the command itself.
@@ -50,6 +49,10 @@ pub(crate) struct Callers {
     sent: Sent,
     gathering: Gathering,
     window: Window,
+    /// The size of the sent commands beyond which further ones wait.
+    byte_limit: ByteLimit,
+    /// The batches that are being timed for that limit, each with the id of its last command.
+    timed: VecDeque<(u64, Flight)>,
     /// The number of calls that have got their reply.
     served: u64,
     /// The id of the first call, by which a `Check` distinguishes this process from others.
@@ -78,7 +81,7 @@ impl Callers {
     }
 
     pub(crate) fn has_capacity(&self) -> bool {
-        self.sent.bytes() < MAX_SENT_BYTES
+        self.sent.bytes() < self.byte_limit.get()
     }
 
     fn is_window_full(&self) -> bool {
@@ -202,7 +205,12 @@ impl Callers {
     /// Records that these calls are sent to the leader of `term`.
     pub(crate) fn begin_batch(&mut self, term: u64, calls: Vec<Call>, now: Duration) -> Batch {
         let load = self.window.load(self.sent.len() + calls.len());
-        self.sent.begin_batch(term, calls, load, now)
+        let last = calls.last().map(|call| (call.id, call.request.timeout));
+        let batch = self.sent.begin_batch(term, calls, load, now);
+        if let Some((id, timeout)) = last.filter(|_| self.sent.bytes() > BATCH_BYTES) {
+            self.timed.push_back((id, Flight { sent_at: now, bytes: self.sent.bytes(), timeout }));
+        }
+        batch
     }
 
     /// Handles the response to a batch: the first `appended` commands were appended, and the rest waits
@@ -278,6 +286,10 @@ impl Callers {
         for SentCommand { call, load, .. } in self.sent.remove_if(has_ended) {
             self.window.on_reply(load); // or a machine that is too slow for any reply would never be measured
             self.end(call, Err(StoreError::Unknown));
+        }
+        while let Some(&(_, flight)) = self.timed.front().filter(|(id, _)| !self.sent.contains(*id)) {
+            self.timed.pop_front();
+            self.byte_limit.on_end(flight, now);
         }
         let error = self.refused.clone().unwrap_or(StoreError::NoMajority);
         self.fail_waiting(|call| has_ended(call).then(|| error.clone()));

@@ -10,13 +10,15 @@ use futures_util::future::{join, join_all, try_join_all};
 #[test]
 #[ignore = "slow"]
 fn excess_of_writes_is_refused() {
-    const VALUE: usize = 100_000;
-    const CAPACITY: u32 = 100;
+    const VALUE: usize = 40_000;
+    const CAPACITY: u32 = 50;
+    // Checkpoints and the retained log need the disk too.
+    const SPEED: u64 = CAPACITY as u64 * VALUE as u64 * 5 / 4;
     for (offset, factor) in [(0, 2), (1, 10)] {
         with_hosts(1, async |world, hosts| {
             let nodes = Instance::start_all(&hosts[..3]).await?;
             let store = &nodes[(leader(world, &nodes).await + offset) % 3].store;
-            hosts.iter().for_each(|host| host.disk().set_speed(Some(u64::from(CAPACITY) * VALUE as u64)));
+            hosts.iter().for_each(|host| host.disk().set_speed(Some(SPEED)));
             let term = store.leader().unwrap().term;
             let value = vec![0; VALUE];
             let put = async |_| outcome(store.put("key", &value).await);

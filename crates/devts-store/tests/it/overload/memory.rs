@@ -20,12 +20,15 @@ struct Counter(u64);
 
 impl Machine for Counter {
     const NAME: &'static str = "counter";
-    type Command = u64;
+    /// A command with a payload is quick to apply.
+    type Command = String;
     type Reply = ();
 
-    fn apply(&mut self, amount: u64, _: &mut At) {
-        compute(SECOND / CAPACITY);
-        self.0 += amount;
+    fn apply(&mut self, payload: String, _: &mut At) {
+        if payload.is_empty() {
+            compute(SECOND / CAPACITY);
+        }
+        self.0 += 1;
     }
 }
 
@@ -43,7 +46,7 @@ async fn start(world: &World, hosts: &[sim::Machine]) -> Result<Vec<StoreHandle<
     };
     let stores = try_join_all(hosts[..3].iter().map(start)).await?;
     stores[0].take_leadership().await?;
-    stores[0].apply(0).await?;
+    stores[0].apply(String::new()).await?;
     world.sleep(5 * SECOND).await;
     Ok(stores)
 }
@@ -66,7 +69,7 @@ fn check(index: usize, factor: u32, call: impl AsyncFn(&StoreHandle<Counter>) ->
             assert_reports_overload(store.node()).await;
             store.put("map", "works").await.unwrap();
             for _ in 0..2 {
-                urgent(store).apply(1).await.unwrap();
+                urgent(store).apply(String::new()).await.unwrap();
                 urgent(store).read(costly_read).await.unwrap();
             }
         };
@@ -80,8 +83,21 @@ fn check(index: usize, factor: u32, call: impl AsyncFn(&StoreHandle<Counter>) ->
 #[test]
 fn excess_of_commands_is_refused() {
     for (index, factor) in [(0, 2), (1, 10)] {
-        check(index, factor, async |store| outcome(store.apply(1).await));
+        check(index, factor, async |store| outcome(store.apply(String::new()).await));
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn excess_of_commands_is_refused_if_the_journals_limit_them() {
+    with_hosts(3, async |world, hosts| {
+        let stores = start(world, hosts).await?;
+        // A command can be written twice: to the journal, and to the retained log or a checkpoint.
+        hosts.iter().for_each(|host| host.disk().set_speed(Some(2 * 50 * 20_000)));
+        let apply = async |number: usize| outcome(stores[number % 3].apply("x".repeat(20_000)).await);
+        assert_survives_rush(world, 50, 6, apply).await;
+        Ok(())
+    });
 }
 
 #[test]

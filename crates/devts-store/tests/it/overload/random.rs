@@ -160,6 +160,7 @@ fn store_stays_linearizable_and_recovers_from_slow_nodes_and_rushes() {
             true
         });
         sim.faults(Faults::all().every(10 * SECOND));
+        sim.only_delivery(); // the workload has the assertions
         sim.lasting(40 * SECOND);
         sim.settling(400 * SECOND);
         sim.workload(async move |run: Run<Node>| {
