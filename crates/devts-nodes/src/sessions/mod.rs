@@ -2,6 +2,7 @@
 //!
 //! See [`SessionStore`] for an example and the guarantees.
 
+mod admission;
 mod cut_off;
 mod data;
 mod expiry;

@@ -1,5 +1,6 @@
 //! Maps the four operations of `tower-sessions` to the writes of a `Kv`.
 
+use super::admission::{admit, once_admitted, refuse};
 use super::cut_off::{is_cut_off, may_exist_elsewhere};
 use super::data::{BASELINE_KEY, Baseline, Data, EMPTY, StoredSession};
 use super::expiry::{date_after, ttl_until};
@@ -13,6 +14,7 @@ use crate::kv::error::KvError;
 use crate::session_policy::running::flush_policy;
 use async_trait::async_trait;
 use devts::toolkit::warn_throttled;
+use devts_store::internal::gate::Ticket;
 use std::sync::Arc;
 use std::time::Duration;
 use tower_sessions_core::session::{Id, Record};
@@ -50,7 +52,7 @@ impl tower_sessions_core::SessionStore for SessionStore {
         // After `cycle_id`, the record still has the baseline of the old session.
         let previous = record.data.remove(BASELINE_KEY);
         let previous = previous.as_ref().and_then(Baseline::from_json).filter(Baseline::has_data);
-        let mut new = StoredSession::from_record(record, None);
+        let new = StoredSession::from_record(record, None);
         if new.data().is_empty() {
             let signed = sign(&self.kv, self.random_id()?, self.random_id()?).await;
             record.id = signed.map_err(|error| backend_error("create", error))?.unwrap_or(record.id);
@@ -58,22 +60,7 @@ impl tower_sessions_core::SessionStore for SessionStore {
             self.baseline(&Keys::of(&record.id), EMPTY, Vec::new()).add_to(record);
             return Ok(());
         }
-        let endings = self.endings(new.data()).await?;
-        if let Some(previous) = &previous
-            && self.has_ended_since(previous, &endings).await?
-        {
-            self.report_discarded_change();
-            return Ok(());
-        }
-        new.is_new = previous.is_none();
-        new.endings = numbers(&endings);
-        for _ in 0..ID_ATTEMPTS {
-            if self.insert(Keys::of(&record.id), &new, ttl).await? {
-                return Ok(());
-            }
-            record.id = self.new_id()?;
-        }
-        Err(Error::Backend("cannot create the session: every generated id is already in use".into()))
+        once_admitted(self.kv.node(), self.create_with_data(record, new, previous, ttl)).await
     }
 
     async fn save(&self, record: &Record) -> Result<()> {
@@ -86,7 +73,7 @@ impl tower_sessions_core::SessionStore for SessionStore {
             let is_saved = match self.read(&keys).await? {
                 Some(current) if current.stored.has_data_of(record) => self.renew(&current, ttl).await?,
                 // These futures are large, and most saves do not need them.
-                Some(current) => Box::pin(self.save_change(record, baseline, &current, ttl)).await?,
+                Some(current) => Box::pin(self.admit_change(record, baseline, current, ttl)).await?,
                 None => Box::pin(self.save_missing(record, baseline, ttl)).await?,
             };
             if is_saved {
@@ -235,6 +222,32 @@ impl SessionStore {
         _ = marked.await;
     }
 
+    /// `previous` is the session that `cycle_id` has replaced.
+    async fn create_with_data(
+        &self,
+        record: &mut Record,
+        mut new: StoredSession,
+        previous: Option<Baseline<'_>>,
+        ttl: Duration,
+    ) -> Result<()> {
+        let endings = self.endings(new.data()).await?;
+        if let Some(previous) = &previous
+            && self.has_ended_since(previous, &endings).await?
+        {
+            self.report_discarded_change();
+            return Ok(());
+        }
+        new.is_new = previous.is_none();
+        new.endings = numbers(&endings);
+        for _ in 0..ID_ATTEMPTS {
+            if self.insert(Keys::of(&record.id), &new, ttl).await? {
+                return Ok(());
+            }
+            record.id = self.new_id()?;
+        }
+        Err(Error::Backend("cannot create the session: every generated id is already in use".into()))
+    }
+
     /// Stores a new session. Returns `false` if its id is in use.
     async fn insert(&self, keys: Keys, new: &StoredSession, ttl: Duration) -> Result<bool> {
         let value = new.encode()?;
@@ -249,6 +262,29 @@ impl SessionStore {
     /// there is none.
     async fn renew(&self, current: &LiveSession, ttl: Duration) -> Result<bool> {
         self.kv.renew(&current.found.key, ttl).await.map_err(|error| backend_error("renew", error))
+    }
+
+    /// Calls [`save_change`](Self::save_change) once that is admitted. A logout is never refused.
+    async fn admit_change(
+        &self,
+        record: &Record,
+        baseline: Option<&Baseline<'_>>,
+        mut current: LiveSession,
+        ttl: Duration,
+    ) -> Result<bool> {
+        let node = self.kv.node();
+        let ticket = admit(node).await;
+        if ticket.is_none() && !StoredSession::from_record(record, baseline).may_log_out(&current.stored) {
+            return Err(refuse(node));
+        }
+        // The change must not overwrite a logout that has arrived during the wait.
+        if ticket.as_ref().is_none_or(Ticket::has_waited) {
+            let Some(latest) = self.read(&Arc::new(Keys::of(&record.id))).await? else { return Ok(false) };
+            current = latest;
+        }
+        let is_saved = self.save_change(record, baseline, &current, ttl).await;
+        ticket.into_iter().for_each(|ticket| ticket.served(node.now()));
+        is_saved
     }
 
     /// Handles the save of a record whose data differs from `current`. Returns `false` if the key has lost
@@ -287,10 +323,20 @@ impl SessionStore {
         baseline: Option<&Baseline<'_>>,
         ttl: Duration,
     ) -> Result<bool> {
-        let mut new = StoredSession::from_record(record, baseline);
+        let new = StoredSession::from_record(record, baseline);
         if new.data().is_empty() || new.matches_baseline(baseline) {
             return Ok(true);
         }
+        once_admitted(self.kv.node(), self.insert_if_issued(record, new, baseline, ttl)).await
+    }
+
+    async fn insert_if_issued(
+        &self,
+        record: &Record,
+        mut new: StoredSession,
+        baseline: Option<&Baseline<'_>>,
+        ttl: Duration,
+    ) -> Result<bool> {
         let keys = Arc::new(Keys::of(&record.id));
         let is_issued = match (self.look_up(&keys).await?.0, baseline) {
             (Lookup::Unknown, Some(baseline)) => !baseline.has_data() && baseline.key == keys.hashed,

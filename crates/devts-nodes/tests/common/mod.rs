@@ -3,6 +3,8 @@
 #![allow(dead_code, reason = "each test target uses only some of these items")]
 
 // The helpers that are shared with the tests of the store.
+#[path = "../../../devts/tests/common/load.rs"]
+pub(crate) mod load;
 #[path = "../../../devts-store/tests/common/logs.rs"]
 pub(crate) mod logs;
 #[path = "../../../devts-store/tests/common/sources.rs"]

@@ -50,6 +50,7 @@ mod sessions_bounds;
 mod sessions_durability;
 mod sessions_faults;
 mod sessions_logouts;
+mod sessions_overload;
 mod sessions_public_api;
 mod sessions_upgrade;
 mod sessions_users;

@@ -10,6 +10,7 @@ use tower_sessions_core::session::{Id, Record};
 #[allow(dead_code, unreachable_pub, reason = "the test uses only a part of the store")]
 #[path = "../../src/sessions"]
 mod copy {
+    mod admission;
     mod cut_off;
     mod data;
     mod expiry;
