@@ -1,4 +1,4 @@
-//! Starts the child processes of the benchmarks, and reserves their ports.
+//! Starts the child processes of the benchmarks, reserves their ports, and measures their memory.
 
 use crate::Result;
 use crate::child::{self, Role};
@@ -34,4 +34,11 @@ pub(crate) fn read_port(child: &Child) -> Result<u16> {
 pub(crate) fn three_ports() -> Result<[String; 3]> {
     let first = devts_harness::free_ports(3)?;
     Ok([0, 1, 2].map(|offset| (first + offset).to_string()))
+}
+
+/// Returns the peak resident memory of this process in bytes. It is only available on Linux.
+pub(crate) fn peak_memory() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"))?;
+    Some(kib.trim().parse::<u64>().ok()? << 10)
 }

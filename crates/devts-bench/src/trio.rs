@@ -3,7 +3,7 @@
 
 use crate::Result;
 use crate::host::Host;
-use crate::process::{start_child, three_ports};
+use crate::process::{peak_memory, start_child, three_ports};
 use bytes::Bytes;
 use devts::Builder;
 use devts_harness::Child;
@@ -77,13 +77,6 @@ impl Probe {
         let peak_memory = peak_memory().unwrap_or_default();
         format!("{} {} {peak_memory}", self.wait.swap(0, Relaxed), self.rows.load(Relaxed))
     }
-}
-
-/// Returns the peak resident memory of this process in bytes. It is only available on Linux.
-fn peak_memory() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"))?;
-    Some(kib.trim().parse::<u64>().ok()? << 10)
 }
 
 /// A member's measurements since its previous report.
