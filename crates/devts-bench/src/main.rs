@@ -10,6 +10,9 @@
 //! cargo run --release -p devts-bench -- state DIR # 1 GiB `Store` state: checkpoints and disk loss
 //! cargo run --release -p devts-bench -- queue DIR # jobs through a queue of three processes
 //!
+//! cargo run -p devts-bench -- overload   # successful calls against the offered load
+//! cargo run -p devts-bench -- slow-nodes # a store with one slow replica
+//!
 //! cargo run --release -p devts-bench --features redis -- http    # an axum service, against Redis
 //! cargo run --release -p devts-bench --features redis -- restart # a rolling restart of that service
 //! cargo run --release -p devts-bench --features redis -- traffic # bytes per login, by number of instances
@@ -20,7 +23,6 @@
 #![expect(clippy::print_stdout, reason = "the result is a table on stdout")]
 
 mod bars;
-#[cfg(feature = "redis")]
 mod chart;
 mod child;
 mod cluster;
@@ -41,6 +43,7 @@ mod raw;
 mod rounds;
 mod state;
 mod store;
+mod stress;
 mod table;
 mod trio;
 #[cfg(feature = "redis")]
@@ -69,6 +72,9 @@ fn main() -> ExitCode {
         Some((first, rest)) if first == trio::SUBCOMMAND => trio::run(rest),
         Some((first, rest)) if first == queue::SUBCOMMAND => queue::run(rest),
         Some((first, rest)) if first == queue::MEMBER_SUBCOMMAND => queue::run_member(rest),
+        Some((first, rest)) if first == stress::overload::SUBCOMMAND => stress::overload::run(rest),
+        Some((first, rest)) if first == stress::slow_nodes::SUBCOMMAND => stress::slow_nodes::run(rest),
+        Some((first, rest)) if first == stress::member::SUBCOMMAND => stress::member::run(rest),
         #[cfg(feature = "redis")]
         Some((first, rest)) if first == web::SUBCOMMAND => web::run(rest),
         #[cfg(feature = "redis")]

@@ -28,6 +28,10 @@ devts-bench store DIRECTORY [ROUNDS]: measures commits of a three-node Store, ag
 devts-bench queue DIRECTORY [JOBS]: measures a job queue of three processes (default: 30000 jobs per round)
 devts-bench state DIRECTORY [MIB [ROW_BYTES]]: measures a large Store (default: 1024 MiB in rows of 1024 bytes) during checkpoints and disk loss
 
+These need no release build, and each has its own --help:
+devts-bench overload: offers three processes more calls than they can serve
+devts-bench slow-nodes: slows down one of the three voters of a store
+
 These need `--features redis`, and each has its own --help:
 devts-bench http: compares an axum service on `Services` with the same service on Redis
 devts-bench restart: restarts the three instances of that service under load, and fails if a request fails
