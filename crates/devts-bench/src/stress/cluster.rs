@@ -150,7 +150,7 @@ impl Cluster {
         Ok(start..self.now())
     }
 
-    pub(super) fn call(&mut self, route: Route) {
+    fn call(&mut self, route: Route) {
         let is_eligible = |index: &usize| match route {
             Route::All => true,
             Route::AllExcept(excluded) => *index != excluded,

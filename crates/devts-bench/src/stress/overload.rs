@@ -18,7 +18,7 @@ devts-bench overload: offers three processes more calls than they can serve
 
 --workload NAME   what is slow: disk-machine, machine, read or request [default: disk-machine]
 --capacity N      calls per second that the sleeping engines allow [default: 50]
---loads X,X       offered loads, as multiples of the measured capacity [default: 0.5,1,2,4,10]
+--loads X,X       offered loads, as multiples of that capacity [default: 0.5,1,2,4,10]
 --attempts N,N    attempts per call, with the backoff of the manual's recipe [default: 1,5]
 --seconds S       duration of each rush [default: 40]
 --parallel N      number of clusters that run side by side [default: 3]

@@ -103,6 +103,8 @@ pub(super) struct Probe {
     pub(super) can_serve: bool,
     pub(super) is_ready: bool,
     pub(super) leads: bool,
+    /// The mean time that the engine has worked on a call.
+    pub(super) time_per_call: Option<Duration>,
     /// The peak resident memory in bytes.
     pub(super) peak_memory: u64,
 }

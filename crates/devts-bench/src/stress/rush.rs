@@ -23,14 +23,14 @@ pub(super) struct Rush<'a> {
     pub(super) caller: Caller,
     /// The calls per second that the engines would manage if sleeping took no extra time.
     pub(super) nominal_capacity: u32,
-    /// The load as a multiple of the measured capacity.
+    /// The load as a multiple of that capacity.
     pub(super) load: f64,
     pub(super) time: Duration,
 }
 
 pub(super) struct Figures {
     pub(super) version: String,
-    /// In calls per second.
+    /// The calls per second that the engines have managed while they worked.
     pub(super) capacity: f64,
     /// The calls that succeeded during the rush, as a share of the capacity.
     pub(super) served: f64,
@@ -50,20 +50,20 @@ impl Rush<'_> {
     pub(super) fn run(&self) -> Result<Figures> {
         let mut cluster = Cluster::start(self.program, self.caller, None)?;
         cluster.set_cost(Part::Engine, self.cost());
-        // A disturbance can only lower the result, which would flatter all shares of it.
-        let capacity = self.measure_capacity(&mut cluster)?.max(self.measure_capacity(&mut cluster)?);
-        let before = cluster.offer(NORMAL_LOAD * capacity, 3 * SECOND, Route::All)?;
+        let nominal = f64::from(self.nominal_capacity);
+        let before = cluster.offer(NORMAL_LOAD * nominal, 5 * SECOND, Route::All)?;
         cluster.wait_for_calls()?;
         let normal_latency = 2 * cluster.calls().started_in(&before).latency(50) + JITTER;
         cluster.forget_probes();
 
-        let rush = cluster.offer(self.load * capacity, self.time, Route::All)?;
-        let recovered = recover(&mut cluster, NORMAL_LOAD * capacity, normal_latency)?;
+        let rush = cluster.offer(self.load * nominal, self.time, Route::All)?;
+        let recovered = recover(&mut cluster, NORMAL_LOAD * nominal, normal_latency)?;
         cluster.wait_until("the calls of the rush are complete", |cluster| {
             cluster.calls().started_in(&rush).are_complete()
         })?;
 
         let calls = cluster.calls().started_in(&rush);
+        let capacity = nominal * self.cost().div_duration_f64(measured_cost(&cluster));
         let percentage = |outcome| 100.0 * calls.count(outcome) as f64 / calls.len() as f64;
         let probes = cluster.members.iter().flat_map(|member| &member.probes);
         Ok(Figures {
@@ -86,18 +86,12 @@ impl Rush<'_> {
             Workload::Read | Workload::Request => VOTERS as u32 * SECOND / self.nominal_capacity,
         }
     }
+}
 
-    /// Returns the rate at which the cluster completes a burst of two seconds of work.
-    fn measure_capacity(&self, cluster: &mut Cluster) -> Result<f64> {
-        let start = cluster.now();
-        (0..2 * self.nominal_capacity).for_each(|_| cluster.call(Route::All));
-        cluster.wait_for_calls()?;
-        let burst = cluster.calls().started_in(&(start..cluster.now()));
-        match burst.count(Outcome::Served) {
-            0 => Err("cannot measure the capacity, because no call has succeeded".into()),
-            served => Ok(served as f64 / (burst.end() - start).as_secs_f64()),
-        }
-    }
+/// Returns how long the fastest engine has taken per call. On a busy host, a sleep lasts longer than requested.
+fn measured_cost(cluster: &Cluster) -> Duration {
+    let probes = cluster.members.iter().filter_map(|member| member.probes.last());
+    probes.filter_map(|(_, probe)| probe.time_per_call).min().unwrap_or_default()
 }
 
 /// Offers a normal load until the calls succeed with a normal latency, and returns since when they do.

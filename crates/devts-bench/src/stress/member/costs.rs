@@ -13,8 +13,3 @@ pub(super) fn set(part: Part, cost: Duration) {
 pub(super) fn get(part: Part) -> Duration {
     Duration::from_nanos(NANOS[part as usize].load(Relaxed))
 }
-
-/// Blocks the thread for `count` times the cost of a part.
-pub(super) fn pay(part: Part, count: usize) {
-    std::thread::sleep(get(part) * count as u32);
-}

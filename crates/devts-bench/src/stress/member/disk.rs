@@ -57,7 +57,7 @@ impl File for SlowFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        costs::pay(Part::DiskByte, bytes.len());
+        std::thread::sleep(costs::get(Part::DiskByte) * bytes.len() as u32);
         self.0.write_at(offset, bytes)
     }
 

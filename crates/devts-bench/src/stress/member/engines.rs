@@ -5,6 +5,27 @@ use crate::stress::protocol::Part;
 use devts::{Event, Node, Result};
 use devts_nodes::store::{At, DiskMachine, Machine, Snapshot};
 use serde::{Deserialize, Serialize};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+static CALLS: AtomicU64 = AtomicU64::new(0);
+static WORKED_NANOS: AtomicU64 = AtomicU64::new(0);
+
+/// Blocks the thread for the cost of this many calls.
+pub(super) fn work(calls: usize) {
+    let start = Instant::now();
+    std::thread::sleep(costs::get(Part::Engine) * calls as u32);
+    record(calls, start);
+}
+
+fn record(calls: usize, start: Instant) {
+    WORKED_NANOS.fetch_add(start.elapsed().as_nanos() as u64, Relaxed);
+    CALLS.fetch_add(calls as u64, Relaxed);
+}
+
+pub(super) fn time_per_call() -> Option<Duration> {
+    WORKED_NANOS.load(Relaxed).checked_div(CALLS.load(Relaxed)).map(Duration::from_nanos)
+}
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct SlowMachine {
@@ -17,7 +38,7 @@ impl Machine for SlowMachine {
     type Reply = ();
 
     fn apply(&mut self, _: String, _: &mut At) {
-        costs::pay(Part::Engine, 1);
+        work(1);
         self.applied += 1;
     }
 }
@@ -38,7 +59,7 @@ impl DiskMachine for SlowEngine {
     }
 
     fn apply(&mut self, batch: Vec<(String, At)>, position: &[u8]) -> Result<Vec<()>> {
-        costs::pay(Part::Engine, batch.len());
+        work(batch.len());
         self.position = Some(position.into());
         Ok(vec![(); batch.len()])
     }
@@ -71,7 +92,9 @@ pub(super) struct SlowHandler;
 impl Node for SlowHandler {
     #[on]
     async fn work(&mut self, work: Work) -> usize {
+        let start = Instant::now();
         tokio::time::sleep(costs::get(Part::Engine)).await;
+        record(1, start);
         work.0.len()
     }
 }

@@ -70,6 +70,7 @@ impl Member {
             can_serve: self.process.can_serve().is_ok(),
             is_ready: self.process.ready().is_ok(),
             leads: self.service.leads(),
+            time_per_call: engines::time_per_call(),
             peak_memory: peak_memory().unwrap_or_default(),
         }));
         if let Some(role) = self.service.role().await {

@@ -1,12 +1,11 @@
 //! Starts the node of a workload, and makes its calls.
 
-use super::costs;
 use super::disk::SlowDisk;
-use super::engines::{SlowEngine, SlowHandler, SlowMachine, Work};
+use super::engines::{SlowEngine, SlowHandler, SlowMachine, Work, work};
 use super::link::SlowLink;
 use crate::Result;
 use crate::stress::cluster::VOTERS;
-use crate::stress::protocol::{Caller, Outcome, Part, Role, Setup, Workload};
+use crate::stress::protocol::{Caller, Outcome, Role, Setup, Workload};
 use crate::stress::{SECOND, random_below};
 use devts::{Builder, Node, NodeHandle, NodeId, Process, RequestError};
 use devts_nodes::store::{OnDisk, Store, StoreError, StoreHandle, status};
@@ -72,7 +71,7 @@ impl Service {
         match self {
             Service::DiskMachine(store) => store_outcome(store.apply(command).await),
             Service::Machine(store) => store_outcome(store.apply(command).await),
-            Service::Read(store) => store_outcome(store.read(|_| costs::pay(Part::Engine, 1)).await),
+            Service::Read(store) => store_outcome(store.read(|_| work(1)).await),
             Service::Request(node) => match node.request(next_in_ring(node), Work(command)).await {
                 Ok(_) => Outcome::Served,
                 Err(RequestError::Busy { .. }) => Outcome::Busy,
