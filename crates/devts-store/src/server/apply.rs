@@ -20,8 +20,8 @@ const LOG_TARGET: &str = "devts_nodes::store::server::apply";
 const TURN_BYTES: usize = 8 << 20;
 /// The minimum size that an entry is charged against that budget.
 const MIN_ENTRY_BYTES: usize = 4 << 10;
-/// The time after which a turn applies no further entry, so that heartbeats continue between slow commands.
-pub(super) const TURN_TIME: Duration = Duration::from_millis(20);
+/// The shortest [slice](super::slices) for applying entries.
+const TURN_TIME: Duration = Duration::from_millis(20);
 
 impl Member {
     /// Sends the packets and applies the entries. Returns `Break` if the turn's budget is used up, after
@@ -57,12 +57,11 @@ impl Member {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Schedules one turn to go on applying. The turns before it apply nothing, or each waiting message would
-    /// take a whole budget, and heartbeats would be as late as the machine.
     fn apply_later(&mut self, cx: &Cx) {
-        if !std::mem::replace(&mut self.is_applying_paused, true) {
+        if !self.applying.is_paused() {
+            self.applying.pause(cx.now());
             self.then(cx, async {}, |member, common, cx, ()| {
-                member.is_applying_paused = false;
+                member.applying.resume(member.replica.applied() < member.replica.committed());
                 member.advance(common, cx)
             });
         }
@@ -70,7 +69,7 @@ impl Member {
 
     /// Applies entries up to `commit`, and notifies the observers.
     fn apply(&mut self, commit: u64, common: &mut Common, cx: &Cx) -> Result<(), Fault> {
-        if self.replica.applied() < commit && !self.is_applying_paused {
+        if self.replica.applied() < commit && !self.applying.is_paused() {
             let before = self.replica.applied_at();
             self.apply_entries(commit, common, cx)?;
             self.announce_commit(before, cx);
@@ -83,6 +82,7 @@ impl Member {
     fn apply_entries(&mut self, commit: u64, common: &mut Common, cx: &Cx) -> Result<(), Fault> {
         let replica = &mut self.replica;
         let started = cx.now();
+        let slice = self.applying.begin(TURN_TIME, started);
         let last_command = replica.map().machine.last();
         let mut bytes = 0;
         let mut count = 0_usize;
@@ -96,11 +96,12 @@ impl Member {
             common.watchers.applied(&applied);
             count += 1;
             // Reading the clock after each entry would cost as much as a cheap command.
-            if count.is_power_of_two() && replica.applied() < commit && cx.now() >= started + TURN_TIME {
+            if count.is_power_of_two() && replica.applied() < commit && cx.now() >= slice.end {
                 break;
             }
         }
         if common.host.applies_in_turns() && replica.map().machine.last() > last_command {
+            common.machine.callers.on_machine_delayed(slice.pause);
             common.record_work(count, cx.now() - started);
         }
         Ok(())

@@ -132,7 +132,7 @@ impl Member {
             "a write to its disk does not return"
         } else if common.machine.receiving.is_set() {
             "it is receiving a snapshot"
-        } else if self.is_machine_behind(common) {
+        } else if self.is_machine_behind(common) || self.applying.has_backlog() {
             "its state machine hangs, or has yet to catch up"
         } else {
             failure.as_deref().unwrap_or("it is waiting for its disk, or for entries from the leader")

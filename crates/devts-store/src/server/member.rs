@@ -12,6 +12,7 @@ use super::persistence::JournalWrite;
 use super::polled::Polled;
 use super::retention::Retention;
 use super::rollback::Reports;
+use super::slices::Slices;
 use super::succession::Succession;
 use super::volume::Volume;
 use crate::machine::replay::DecodedMachine;
@@ -36,8 +37,7 @@ pub(super) struct Member {
     pub(super) state_epoch: Epoch,
     pub(super) known: Known,
     pub(super) replica: Replica,
-    /// Set from the end of a turn's budget for applying until the turn that continues.
-    pub(super) is_applying_paused: bool,
+    pub(super) applying: Slices,
 
     pub(super) journal: SharedJournal,
     pub(super) journal_state: JournalState,
@@ -95,7 +95,7 @@ impl Member {
             retention: Retention::new(retained, &replica),
             volume: Volume::new(&replica),
             replica,
-            is_applying_paused: false,
+            applying: Slices::default(),
             journal,
             journal_state: JournalState::Idle,
             journal_write: Polled::default(),

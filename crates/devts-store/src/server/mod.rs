@@ -53,6 +53,7 @@ pub(crate) mod retention;
 pub(crate) mod rollback;
 pub(crate) mod second_store;
 pub(crate) mod shutdown;
+mod slices;
 pub(crate) mod snapshot;
 mod status;
 pub(crate) mod succession;

@@ -107,6 +107,11 @@ impl Callers {
         self.window.on_batch(commands, time);
     }
 
+    /// Takes a time in which the state machine had work, but its node has run other turns.
+    pub(crate) fn on_machine_delayed(&mut self, time: Duration) {
+        self.window.on_delay(time);
+    }
+
     /// Empties the inbox, and gives each call a random id.
     pub(crate) fn take_arrivals(&mut self, mut random: impl FnMut() -> u64) {
         for request in self.arrivals.take().map(Arrivals::take).unwrap_or_default() {

@@ -52,6 +52,11 @@ impl Window {
         self.last_reply = Some(sent_with);
     }
 
+    /// Counts a time as work that belongs to no batch.
+    pub(super) fn on_delay(&mut self, time: Duration) {
+        self.worked += time;
+    }
+
     /// Takes the duration of a batch, after its replies.
     pub(super) fn on_batch(&mut self, commands: usize, time: Duration) {
         if commands <= SMALL_BATCH {

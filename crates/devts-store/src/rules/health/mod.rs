@@ -32,7 +32,7 @@ const SLOW_SUSPENSION: Duration = Duration::from_secs(30);
 /// A node that has had work but no progress for this long stops reporting its progress. Replicas that wait
 /// for the same slow command can be at different indexes.
 const WAITING: Duration = Duration::from_secs(2);
-/// How long a node may take at least to reach the index of its peers. A disk machine holds back its callers
+/// How long a node may take at least to reach the index of its peers. A machine holds back its callers
 /// from 3 s on, so the verdict comes before they fail.
 const GRACE: Duration = Duration::from_secs(2);
 /// For how long it must have been missing those deadlines.
@@ -165,6 +165,11 @@ impl Judge {
     /// Returns whether the cause of [`Verdict::Unable`] still lasts.
     pub(crate) fn is_behind(&self) -> bool {
         self.behind.is_some_and(|behind| behind.is_confirmed)
+    }
+
+    /// See [`Measurements::delay`].
+    pub(crate) fn delay(&self) -> Duration {
+        self.peak_delay
     }
 
     /// Returns whether the node has work, but has made no progress lately.

@@ -11,6 +11,7 @@ use crate::raft::replica::Replica;
 use crate::raft::timer::HEARTBEAT;
 use crate::server::Server;
 use crate::server::context::Cx;
+use crate::server::host::condition::MAX_LAG;
 use crate::server::member::Member;
 use std::time::Duration;
 
@@ -19,9 +20,6 @@ const MAX_FOR_COMMANDS: usize = 8 << 20;
 /// The backlog beyond which a follower takes no further entries. It covers the leader's backlog and the
 /// commands that the leader has not committed yet. Each can exceed its limit by one large command.
 const MAX_FOR_ENTRIES: usize = 20 << 20;
-/// The lag beyond which a node holds back its own callers. Their commands would probably time out after they
-/// were committed, which turns a definite failure into `Unknown`.
-const MAX_LAG: Duration = Duration::from_secs(3);
 
 impl Server {
     /// Returns the error for a caller that has waited for the disk machine until its deadline.

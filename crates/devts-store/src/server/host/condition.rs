@@ -14,6 +14,10 @@ use crate::server::retention::Limits;
 use crate::server::usage::report_machine_usage;
 use std::time::Duration;
 
+/// The lag beyond which a node holds back its own callers. Their commands would probably time out after they
+/// were committed, which turns a definite failure into `Unknown`.
+pub(in crate::server) const MAX_LAG: Duration = Duration::from_secs(3);
+
 /// Why a host does not take the command of a local caller.
 pub(in crate::server) enum Hold {
     /// The call is retried, and fails with this error at its deadline.
@@ -64,8 +68,10 @@ impl Host {
         makes_room: bool,
         now: Duration,
     ) -> Option<Hold> {
+        let lags = |member: &Member| member.applying.has_backlog() && member.judge.delay() > MAX_LAG;
         match &self.0 {
             Kind::Disk(worker) => worker.delay(member, now).map(Hold::Retry),
+            Kind::Memory if member.is_some_and(lags) => Some(Hold::Retry(StoreError::Busy)),
             Kind::None | Kind::Memory if makes_room => None,
             Kind::None | Kind::Memory => {
                 let stored = &member?.replica.map().machine;

@@ -11,8 +11,8 @@ pub(crate) mod read;
 mod unconfirmed;
 
 use super::Server;
-use super::apply::TURN_TIME;
 use super::context::Cx;
+use super::slices::Slices;
 use crate::error::StoreError;
 use crate::raft::message::{ClientRequest, ClientResponse};
 use crate::support::inbox::{Arrivals, Queued};
@@ -25,7 +25,7 @@ use std::fmt;
 use std::time::Duration;
 use unconfirmed::{IndexRequest, Leader, Unconfirmed};
 
-/// The time after which a turn runs no further read. While commands take whole turns, reads get as much.
+/// The shortest [slice](super::slices) for running reads.
 const SLICE: Duration = Duration::from_millis(2);
 /// How long a request for a read index waits at least. It also serves reads that are more patient than its
 /// last one.
@@ -40,8 +40,7 @@ pub(super) struct Reads {
     suspended: Vec<Read>,
     urgent: Queue,
     ordinary: Queue,
-    /// Set from the end of a slice that has left reads until the turn of the next one.
-    has_backlog: bool,
+    slices: Slices,
     served: u64,
     overload: Overload,
 }
@@ -87,7 +86,7 @@ impl Reads {
             let error = if index > applied {
                 read.has_expired(now).then(|| of_lag.clone())
             } else {
-                let must_refuse = self.has_backlog
+                let must_refuse = self.slices.has_backlog()
                     && (self.overload.must_refuse(read.waiting(now), self.served, now)
                         || read.has_expired(now));
                 must_refuse.then_some(StoreError::Busy)
@@ -130,7 +129,7 @@ impl Server {
             // What this starts serves many callers, so it belongs to the trace of none.
             devts::traces::untraced(|| self.request_read_index(cx));
         }
-        if !self.common.reads.has_backlog && self.common.reads.has_due(self.applied()) {
+        if !self.common.reads.slices.is_paused() && self.common.reads.has_due(self.applied()) {
             self.run_slice(cx);
         }
     }
@@ -161,16 +160,17 @@ impl Server {
 
     fn run_slice(&mut self, cx: &Cx) {
         let applied = self.applied();
-        let end = cx.now() + if self.is_applying_paused() { TURN_TIME } else { SLICE };
+        let end = self.common.reads.slices.begin(SLICE, cx.now()).end;
         while let Some(read) = self.common.reads.pop_due(applied) {
             if !read.is_cancelled() {
                 read.run(self);
                 self.common.reads.served += 1;
             }
             if self.common.reads.has_due(applied) && cx.now() >= end {
-                self.common.reads.has_backlog = true;
+                self.common.reads.slices.pause(cx.now());
                 let resume = |server: &mut Server, cx: &mut Cx| {
-                    server.common.reads.has_backlog = false;
+                    let has_work = server.common.reads.has_due(server.applied());
+                    server.common.reads.slices.resume(has_work);
                     server.serve_reads(cx);
                 };
                 return devts::traces::untraced(|| cx.handle().post(resume));
@@ -198,15 +198,11 @@ impl Server {
     fn error_of_lag(&self) -> StoreError {
         if self.is_disk_full() {
             StoreError::StorageFull
-        } else if self.is_applying_paused() {
+        } else if self.phase.member().is_some_and(|member| member.applying.has_backlog()) {
             StoreError::Busy
         } else {
             StoreError::NoMajority
         }
-    }
-
-    fn is_applying_paused(&self) -> bool {
-        self.phase.member().is_some_and(|member| member.is_applying_paused)
     }
 }
 

@@ -174,7 +174,7 @@ fn store_on_full_volumes_refuses_at_once_and_reports_it_until_they_grow() {
         let put = async |_| nodes[1].store.within(SECOND).put("other", [0; 100_000]).await;
         let delete = async { nodes[1].store.within(SECOND).delete("key").await };
         let (puts, deleted) = join(join_all((0..100).map(put)), delete).await;
-        assert!(puts.iter().all(Result::is_err) && puts.contains(&Err(StoreError::StorageFull)));
+        assert!(puts.iter().all(|put| put.is_err()) && puts.contains(&Err(StoreError::StorageFull)));
         deleted?;
         let reason = nodes[2].process.ready().unwrap_err().to_string();
         assert!(reason.contains("nearly full"), "{reason}");

@@ -37,14 +37,15 @@ fn costly_read(counter: &Counter) -> u64 {
     counter.0
 }
 
+async fn start_node(host: &sim::Machine) -> Result<StoreHandle<Counter>> {
+    let store = Store::on(directory(host, "store")).machine::<Counter>();
+    let node = devts::join("n1:4000,n2:4000,n3:4000", store).expect(3).bind(4000);
+    Ok(node.runtime(Cpu::of(host)).await?.into())
+}
+
 /// Starts three voters, of which the first leads.
 async fn start(world: &World, hosts: &[sim::Machine]) -> Result<Vec<StoreHandle<Counter>>> {
-    let start = async |host: &sim::Machine| {
-        let store = Store::on(directory(host, "store")).machine::<Counter>();
-        let node = devts::join("n1:4000,n2:4000,n3:4000", store).expect(3).bind(4000);
-        Result::Ok(StoreHandle::from(node.runtime(Cpu::of(host)).await?))
-    };
-    let stores = try_join_all(hosts[..3].iter().map(start)).await?;
+    let stores = try_join_all(hosts[..3].iter().map(start_node)).await?;
     stores[0].take_leadership().await?;
     stores[0].apply(String::new()).await?;
     world.sleep(5 * SECOND).await;
@@ -110,6 +111,33 @@ fn excess_of_reads_is_refused() {
 #[test]
 fn excess_of_local_reads_is_refused() {
     check(0, 2, async |store| outcome(store.read_local(costly_read).await));
+}
+
+#[test]
+fn commands_and_reads_share_an_overloaded_node() {
+    with_hosts(4, async |world, hosts| {
+        let stores = start(world, hosts).await?;
+        let call = async |number: usize| match number % 2 {
+            0 => outcome(stores[number % 3].apply(String::new()).await),
+            _ => outcome(stores[number % 3].read(costly_read).await),
+        };
+        assert_survives_rush(world, CAPACITY, 6, call).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn replica_that_has_much_to_apply_refuses_commands() {
+    with_hosts(5, async |world, hosts| {
+        let stores = start(world, hosts).await?;
+        stores[2].node().stop().await?;
+        let patient = stores[0].within(120 * SECOND);
+        try_join_all((0..30 * CAPACITY).map(|_| patient.apply(String::new()))).await?;
+        let restarted = start_node(&hosts[2]).await?;
+        world.sleep(5 * SECOND).await;
+        assert_eq!(outcome(restarted.apply(String::new()).await), Outcome::Busy);
+        Ok(restarted.within(60 * SECOND).apply(String::new()).await?)
+    });
 }
 
 #[test]

@@ -1,0 +1,51 @@
+//! Divides a backlog of the user's code into turns, between which the node handles its messages.
+//!
+//! Only the turn that was scheduled for it continues the backlog. If any turn did, each waiting message would
+//! take a whole slice, and heartbeats would be as late as the backlog is long.
+
+use std::time::Duration;
+
+/// A slice is this many times as long as the pause before it, so the backlog gets most of a busy node's time.
+const SHARE: u32 = 8;
+const MAX_SLICE: Duration = Duration::from_millis(80);
+
+#[derive(Debug, Default)]
+pub(super) struct Slices {
+    /// The end of the last slice, if that has left work.
+    ended_at: Option<Duration>,
+    is_paused: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Slice {
+    /// For how long the backlog has waited for this slice.
+    pub(super) pause: Duration,
+    /// No further work starts from this time on.
+    pub(super) end: Duration,
+}
+
+impl Slices {
+    pub(super) fn has_backlog(&self) -> bool {
+        self.ended_at.is_some()
+    }
+
+    /// Returns whether the backlog waits for its scheduled turn.
+    pub(super) fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+
+    pub(super) fn begin(&mut self, shortest: Duration, now: Duration) -> Slice {
+        let pause = self.ended_at.take().map_or(Duration::ZERO, |ended_at| now - ended_at);
+        Slice { pause, end: now + (pause * SHARE).clamp(shortest, MAX_SLICE) }
+    }
+
+    /// Ends a slice that has left work. The caller must schedule a turn that calls [`resume`](Slices::resume).
+    pub(super) fn pause(&mut self, now: Duration) {
+        *self = Slices { ended_at: Some(now), is_paused: true };
+    }
+
+    /// `has_work` is `false` if the backlog has gone meanwhile.
+    pub(super) fn resume(&mut self, has_work: bool) {
+        *self = Slices { ended_at: self.ended_at.filter(|_| has_work), is_paused: false };
+    }
+}
