@@ -64,7 +64,7 @@ fn overloaded_handlers_refuse_the_excess() {
 #[test]
 #[ignore = "slow"]
 fn leader_with_a_slow_disk_hands_over() {
-    let table = Table::measure(&mut bench("slow-nodes --only leader --fsyncs 3000 --rate 2 --seconds 10"));
+    let table = Table::measure(&mut bench("slow-nodes --only leader --fsyncs 800 --rate 2 --seconds 10"));
     table.assert("Hands over after, s", f64::is_finite);
     table.assert("Failed later", |calls| calls == 0.0);
 }

@@ -10,7 +10,7 @@ use futures_util::future::{join, join_all, try_join_all};
 #[test]
 #[ignore = "slow"]
 fn excess_of_writes_is_refused() {
-    const VALUE: usize = 40_000;
+    const VALUE: usize = 100_000;
     const CAPACITY: u32 = 50;
     // Checkpoints and the retained log need the disk too.
     const SPEED: u64 = CAPACITY as u64 * VALUE as u64 * 5 / 4;

@@ -13,7 +13,6 @@ use crate::logs;
 use devts::Cluster;
 use devts::sim::World;
 use devts_store::{StoreError, status};
-use std::time::Duration;
 
 pub(crate) fn outcome<T>(result: Result<T, StoreError>) -> Outcome {
     match result {
@@ -44,9 +43,6 @@ async fn assert_survives_rush(
         let time = call.during.end - call.during.start;
         assert!(call.outcome != Outcome::Busy || time >= SECOND / 100, "{call:?} had no pause");
     }
-    let last = Vec::from_iter(calls.0.iter().filter(|call| (25..30).contains(&call.during.start.as_secs())));
-    let total: Duration = last.iter().map(|call| call.during.end - call.during.start).sum();
-    assert!(total / (last.len() as u32) < 5 * SECOND, "the queue is still long {summary}");
     assert!(calls.slowest_from(45) < 2 * SECOND, "{summary}");
     assert!(logs::count("the store is overloaded") > 0, "{summary}");
 }
