@@ -56,6 +56,8 @@ pub(super) struct Member {
     pub(super) leader_contact: Option<Contact>,
     pub(super) transit: Transit,
     pub(super) succession: Option<Succession>,
+    /// The last term in which this node has led, and has begun a succession.
+    pub(super) last_contested_term: Option<u64>,
     pub(super) reports: Reports,
     pub(super) transfers: Transfers,
     pub(super) reconfiguration: Reconfiguration,
@@ -107,6 +109,7 @@ impl Member {
             leader_contact: None,
             transit: Transit::default(),
             succession: None,
+            last_contested_term: None,
             reports,
             transfers: Transfers::default(),
             reconfiguration: Reconfiguration::default(),

@@ -90,7 +90,8 @@ impl Succession {
 #[derive(Debug)]
 pub(crate) enum Attempt {
     Leads,
-    Campaigns,
+    /// This node campaigns in this term.
+    Campaigns(u64),
     /// This node or the leader is not ready for a move.
     Declined,
     Failed(StoreError),
@@ -99,10 +100,16 @@ pub(crate) enum Attempt {
 impl Server {
     /// Starts an attempt to become the leader. It continues even if the receiver is dropped, because the
     /// leader would otherwise wait for an election that does not come.
-    pub(crate) fn request_leadership(&self, cx: &Cx) -> oneshot::Receiver<Attempt> {
+    ///
+    /// `campaign` is the term of the caller's previous attempt. If this node has led that term, the call has
+    /// succeeded. Otherwise voters that ask at once could take the leadership from each other for ever.
+    pub(crate) fn request_leadership(&self, campaign: Option<u64>, cx: &Cx) -> oneshot::Receiver<Attempt> {
         let (sender, attempt) = oneshot::channel();
         if let Some(member) = self.phase.member() {
             match member.outcome_without_request(&self.common, cx) {
+                _ if campaign.is_some() && campaign == member.last_contested_term => {
+                    _ = sender.send(Attempt::Leads)
+                }
                 Some(outcome) => _ = sender.send(outcome),
                 None => member.ask_leader_to_yield(sender, &self.common, cx),
             }
@@ -126,6 +133,7 @@ impl Server {
         let Some(successor) = successor else { return reply.send(None) };
         let first_step = member.step_timeout(&self.common, cx).min(MAX_STEP);
         let later_step = step.clamp(first_step, MAX_STEP);
+        member.last_contested_term = Some(term);
         member.succession = Some(Succession {
             term,
             successor,
@@ -186,7 +194,7 @@ impl Member {
                 Ok(Some(pause)) if is_in_time(pause) && member.may_succeed(term, common, cx.now()) => {
                     log_line(cx, Level::Info, LOG_TARGET, "taking over the leadership, as requested");
                     member.replica.on_timeout();
-                    Attempt::Campaigns
+                    Attempt::Campaigns(member.replica.term())
                 }
                 _ => Attempt::Declined,
             };
