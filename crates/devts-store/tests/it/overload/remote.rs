@@ -16,7 +16,7 @@ use futures_util::future::{join, join_all, try_join_all};
 
 async fn connect(host: &Machine) -> Result<RemoteStore> {
     let process = Process::new("n1:4000,n2:4000,n3:4000").with_runtime(host.clone());
-    Ok(RemoteStore::connect(&process, "raft-store/ledger").await?)
+    RemoteStore::connect(&process, "raft-store/ledger").await
 }
 
 async fn add_costly(store: &RemoteStore) -> Outcome {
