@@ -14,13 +14,15 @@ use crate::storage::progress::Progress;
 use crate::storage::proposal::Proposal;
 use crate::storage::record::{Configuration, DiskId, DurableState, Position, RecoveredState};
 use crate::support::hash::hash_words;
+use acknowledgements::Acknowledgement;
 pub(crate) use apply::{Applied, Effect};
 use broadcasts::Broadcasts;
 pub(crate) use damage::Conflict;
 use devts_proto::sorted::SortedMap;
+use durability::Durability;
 use lagging::Lagging;
 use noraft::{ClusterConfig, Log, LogIndex, Message, Node, Term};
-pub(crate) use output::Effects;
+pub(crate) use output::Packets;
 use output::Pending;
 use proposals::Proposals;
 use std::collections::{BTreeSet, VecDeque};
@@ -60,12 +62,15 @@ pub(crate) struct Replica {
     /// from the leader.
     recovered_commit: u64,
     pending: Pending,
-    /// The commit index of the most recently taken output. No node has learned a later one from this replica.
+    durability: Durability,
+    /// The packets that leave when the write in progress has completed.
+    promises_of_write: Packets,
+    /// The end of the log when packets were last taken.
+    sent_until: u64,
+    /// The commit index in the last effects that were taken.
     released_commit: u64,
-    /// The last log position that is durable while the most recently taken output is being written.
-    on_disk: Position,
-    /// The last log position that will be durable once that write completes.
-    being_written: Position,
+    /// The latest acknowledgement of each follower that is ahead of this leader's disk.
+    early_acknowledgements: Vec<Acknowledgement>,
     /// The index of the last snapshot that was installed, which is applied before it is durable.
     installed: u64,
     /// Whether the election timer, or the leader's heartbeat timer, has to be reset.
@@ -80,7 +85,7 @@ pub(crate) struct Replica {
     leader_commit: u64,
     /// A leader's term, and its commit index at the time when this follower's log first reached it.
     caught_up_at: Position,
-    /// The highest round that each follower has echoed.
+    /// The highest round that each follower has echoed in the response to an append.
     confirmed: SortedMap<DiskId, Round>,
     broadcasts: Broadcasts,
     /// The commit index in the last broadcast.
@@ -109,6 +114,7 @@ impl Replica {
         let saved = DurableState { founders, voters, ..initial };
         let mut replica = Replica::restart(me, saved.clone().into(), 0);
         replica.pending.records.state = Some(saved);
+        replica.durability.on_state_changed();
         replica
     }
 
@@ -130,10 +136,12 @@ impl Replica {
             applied: saved.applied,
             digests: VecDeque::new(),
             recovered_commit: committed,
-            pending: Pending::default(),
+            pending: Pending { has_progress: true, ..Pending::default() },
+            durability: Durability::new(last.index),
+            promises_of_write: Packets::new(),
+            sent_until: 0,
             released_commit: committed,
-            on_disk: last,
-            being_written: last,
+            early_acknowledgements: Vec::new(),
             installed: 0,
             resets_timer: false,
             since_checkpoint,
@@ -291,7 +299,7 @@ impl Replica {
 
     /// Broadcasts the commit index now instead of with the next heartbeat, unless an append has carried it.
     pub(crate) fn broadcast_commit(&mut self) {
-        if self.announced_commit < self.applied {
+        if self.announced_commit < self.durable_commit() {
             self.raft.heartbeat();
         }
     }
@@ -299,7 +307,7 @@ impl Replica {
     /// Handles the expiry of the timer: a leader sends heartbeats, and any other replica starts an election.
     pub(crate) fn on_timeout(&mut self) {
         self.drain();
-        if !self.is_overloaded() {
+        if self.is_leader() || !self.is_overloaded() {
             self.leader_commit = 0; // a candidate has stopped waiting for these entries
             self.raft.handle_election_timeout();
             self.drain();
@@ -308,7 +316,8 @@ impl Replica {
 
     /// Returns whether too much output is waiting for the disk. This bounds memory while a disk hangs.
     fn is_overloaded(&self) -> bool {
-        self.pending.records.encoded.len() > MAX_UNWRITTEN || self.pending.packets.len() >= MAX_UNSENT
+        let Pending { records, appends, promises, .. } = &self.pending;
+        records.encoded.len() > MAX_UNWRITTEN || appends.len() + promises.len() >= MAX_UNSENT
     }
 
     /// Handles a Raft message. If it installs a snapshot, returns the map that was replaced.
@@ -354,7 +363,8 @@ impl Replica {
             Body::AppendEntriesResponse { last, round } => {
                 let round = Round { term: packet.term, number: round };
                 self.on_append_response(packet.from, round, last);
-                Message::AppendEntriesReply { from, term, last_position: to_core(last) }
+                self.count(Acknowledgement { from: packet.from, term: packet.term, last });
+                return Ok(None);
             }
             Body::InstallSnapshot { at, voters, map } => {
                 self.check_committed(&to_entries(at, &[]), packet.from)?;
@@ -362,19 +372,12 @@ impl Replica {
                 return Ok(self.install(at, &voters, map));
             }
         };
-        let matched_before = self.matched(packet.from);
         self.handle(&message);
         if let Message::AppendEntriesCall { commit_index, .. } = message
             && packet.term > self.caught_up_at.term
             && commit_index.get() <= self.committed()
         {
             self.caught_up_at = Position { term: packet.term, index: commit_index.get() };
-        }
-        // Remember the round in which the match index advanced. A shorter log in the response to any later
-        // round means that the follower has lost data.
-        if self.matched(packet.from) > matched_before {
-            self.acknowledged.insert(packet.from, self.round);
-            self.under_repair.remove(&packet.from);
         }
         Ok(None)
     }
@@ -387,12 +390,14 @@ impl Replica {
 
     fn handle(&mut self, message: &Message) {
         self.raft.handle_message(message).expect("committed entries are the same on all disks");
+        self.durability.on_truncated(self.last().index); // the core drops conflicting entries without an action
         self.drain();
     }
 
     /// Installs a snapshot unless this replica has already applied that far, and returns the replaced map. A
     /// snapshot from a deposed leader is safe too, since it contains only committed entries.
     fn install(&mut self, at: Position, voters: &Configuration, map: Map) -> Option<Map> {
+        let committed = self.committed();
         if at.index <= self.applied || !self.raft.handle_snapshot_installed(to_core(at), to_config(voters)) {
             return None;
         }
@@ -404,6 +409,8 @@ impl Replica {
         // report the old, short log, and would make the leader send the snapshot again.
         self.pending = Pending::default();
         self.pending.records.state = Some(self.saved(at.index));
+        self.durability.on_state_changed();
+        self.durability.on_truncated(committed);
         self.drain();
         Some(old)
     }
@@ -435,7 +442,7 @@ impl Replica {
         committed.map(|(_, config)| config)
     }
 
-    /// Returns the highest index that is committed, provided that the write in progress completes.
+    /// Returns the highest index that is committed, provided that the pending records get written.
     pub(crate) fn committed(&self) -> u64 {
         self.raft.commit_index().get().max(self.recovered_commit)
     }
@@ -463,15 +470,16 @@ fn is_quorum_of(config: &ClusterConfig, has: impl Fn(DiskId) -> bool) -> bool {
     majority(&config.voters) && majority(&config.new_voters)
 }
 
+mod acknowledgements;
 mod apply;
 mod broadcasts;
 mod checkpoint;
 mod damage;
+mod durability;
 mod handover;
-mod heartbeat;
 mod lagging;
 mod messages;
-pub(super) mod output;
+mod output;
 mod pace;
 mod proposals;
 mod rounds;

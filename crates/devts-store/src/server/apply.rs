@@ -1,17 +1,12 @@
-//! Performs the effects of the replica's output: sends its packets, and applies committed entries.
+//! Performs the effects of the replica's output: applies committed entries, and repairs followers.
 
 use super::common::Common;
 use super::context::Cx;
 use super::machine::upgrades::establish;
 use super::member::Member;
 use super::phase::Fault;
-use crate::raft::message::Packet;
-use crate::raft::replica::Effects;
-use crate::storage::record::DiskId;
-use crate::support::logging::{log_line, warn_throttled};
-use devts::errors::SendError;
+use crate::support::logging::log_line;
 use log::Level;
-use std::ops::ControlFlow;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::apply";
@@ -24,20 +19,10 @@ const MIN_ENTRY_BYTES: usize = 4 << 10;
 const TURN_TIME: Duration = Duration::from_millis(20);
 
 impl Member {
-    /// Sends the packets and applies the entries. Returns `Break` if the turn's budget is used up, after
-    /// scheduling another turn.
-    pub(super) fn perform(
-        &mut self,
-        effects: Effects,
-        common: &mut Common,
-        cx: &mut Cx,
-    ) -> Result<ControlFlow<()>, Fault> {
+    /// Performs the effects that are due. Schedules another turn if the budget of this one is used up.
+    pub(super) fn perform_effects(&mut self, common: &mut Common, cx: &mut Cx) -> Result<(), Fault> {
+        let effects = self.replica.take_effects();
         self.reports.persisted(effects.progress, effects.tail);
-        // Any packet counts, to be safe: it may carry a vote or an acknowledgement that a peer relies on.
-        self.known.has_taken_part |= !effects.packets.is_empty() || self.replica.is_leader();
-        for (to, packet) in effects.packets {
-            self.send(to, packet, cx);
-        }
         for disk in effects.lost_data {
             let text = format!(
                 "the disk of {} has lost writes that it had acknowledged; sending them again. It was either \
@@ -52,16 +37,15 @@ impl Member {
         effects.snapshots.into_iter().for_each(|to| self.send_snapshot(to, common, cx));
         if self.replica.applied() < effects.commit {
             self.apply_later(cx);
-            return Ok(ControlFlow::Break(()));
         }
-        Ok(ControlFlow::Continue(()))
+        Ok(())
     }
 
     fn apply_later(&mut self, cx: &Cx) {
         if !self.applying.is_paused() {
             self.applying.pause(cx.now());
             self.then(cx, async {}, |member, common, cx, ()| {
-                member.applying.resume(member.replica.applied() < member.replica.committed());
+                member.applying.resume(member.replica.applied() < member.replica.durable_commit());
                 member.advance(common, cx)
             });
         }
@@ -105,19 +89,5 @@ impl Member {
             common.record_work(count, cx.now() - started);
         }
         Ok(())
-    }
-
-    /// Sends a packet on a best-effort basis. Raft retransmits lost messages.
-    pub(super) fn send(&mut self, to: DiskId, packet: Packet, cx: &mut Cx) {
-        self.transit.on_sent(&packet);
-        if let Some(node) = self.known.members.node(to)
-            && let Err(SendError::TooLarge { len, max, .. }) = cx.send(node, packet)
-        {
-            let text = format!(
-                "{} cannot catch up: the snapshot has {len} bytes, but a message is limited to {max}",
-                self.known.members.name(to)
-            );
-            warn_throttled(cx, LOG_TARGET, "large state", text);
-        }
     }
 }

@@ -148,16 +148,6 @@ impl Member {
         }
     }
 
-    /// Keeps heartbeats and their responses flowing during a slow write. Otherwise a slow disk would cause
-    /// one election after another.
-    pub(super) fn heartbeat_during_write(&mut self, cx: &mut Cx) {
-        if self.journal_state == JournalState::Writing && self.latency.is_heartbeat_due(cx.now()) {
-            for (to, packet) in self.replica.heartbeat_during_write() {
-                self.send(to, packet, cx);
-            }
-        }
-    }
-
     pub(super) fn may_disk_hang(&self, now: Duration) -> bool {
         self.journal_state == JournalState::Writing && self.latency.may_hang(now)
     }

@@ -34,7 +34,7 @@ impl Server {
         self.as_member(cx, |member, common, cx| {
             member.maintain_scratch(common, cx)?;
             member.advance(common, cx)?;
-            member.heartbeat_during_write(cx);
+            member.respond_during_write(cx);
             Ok(())
         });
         self.publish_readiness(cx);

@@ -5,7 +5,6 @@
 
 use super::Server;
 use super::member::Member;
-use crate::storage::journal::JournalState;
 use std::ops::{Deref, DerefMut};
 
 const ARE_CHECKED: bool = cfg!(any(debug_assertions, feature = "sim"));
@@ -59,15 +58,11 @@ impl Member {
 
         // No caller sees an entry that a power loss could take from this disk, unless a snapshot has
         // delivered it.
-        let is_idle = self.journal_state == JournalState::Idle;
-        assert_ordered(&[applied, ("end of the journal", replica.applicable(is_idle))]);
+        assert_ordered(&[applied, ("end of the journal", replica.applicable())]);
 
         // Peers would take a disk that has reported more than it holds for an old copy.
         let reported = self.reports.durable();
-        assert_ordered(&[
-            ("reported index", reported.index),
-            ("end of the journal", replica.applicable(is_idle)),
-        ]);
+        assert_ordered(&[("reported index", reported.index), ("end of the journal", replica.applicable())]);
         assert_ordered(&[("reported term", reported.term), ("term", replica.term())]);
 
         // Followers are sent the retained entries as committed ones of this log.

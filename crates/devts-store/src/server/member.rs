@@ -8,6 +8,7 @@ use super::epoch::{Epoch, MemberTurn};
 use super::known::Known;
 use super::leader_feed::Contact;
 use super::machine::timers::Ticker;
+use super::overlap::Overlap;
 use super::persistence::JournalWrite;
 use super::polled::Polled;
 use super::retention::Retention;
@@ -47,6 +48,8 @@ pub(super) struct Member {
     /// Whether a checkpoint is being written. Appends to the write-ahead log continue meanwhile.
     pub(super) writes_checkpoint: bool,
     pub(super) latency: DiskLatency,
+    /// When a leader sends new entries during a write.
+    pub(super) replication: Overlap,
     pub(super) retention: Retention,
     pub(super) volume: Volume,
     /// Set while commands are being moved to a scratch file.
@@ -104,6 +107,7 @@ impl Member {
             has_joined_store,
             writes_checkpoint: false,
             latency: DiskLatency::default(),
+            replication: Overlap::default(),
             spilling: Busy::default(),
             timer: ElectionTimer::default(),
             leader_contact: None,

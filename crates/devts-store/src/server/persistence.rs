@@ -6,13 +6,11 @@ use super::context::Cx;
 use super::member::Member;
 use super::phase::Fault;
 use super::polled::Polled;
-use crate::raft::replica::Effects;
 use crate::storage::journal::{JournalState, Records, StartedCheckpoint, write};
 use crate::support::logging::{log_line, warn_throttled};
 use crate::waiters::writers::Writers;
 use devts::rt::is_full;
 use devts::toolkit::unblock_disk;
-use futures_util::FutureExt;
 use log::Level;
 use std::io;
 use std::time::Duration;
@@ -22,11 +20,8 @@ const LOG_TARGET: &str = "devts_nodes::store::server::disk";
 /// The delay before a write is retried on a full disk.
 const FULL_RETRY: Duration = Duration::from_secs(1);
 
-/// The result of a write to the journal, and the effects that have waited for it.
-pub(super) struct JournalWrite {
-    result: io::Result<Option<StartedCheckpoint>>,
-    effects: Effects,
-}
+/// The result of a write to the journal.
+pub(super) type JournalWrite = io::Result<Option<StartedCheckpoint>>;
 
 impl Server {
     /// See [`Member::advance`].
@@ -44,8 +39,7 @@ impl Server {
 }
 
 impl Member {
-    /// Processes the replica's output, unless a write is in progress. Output accumulates during a write, and
-    /// is then persisted as one group commit.
+    /// Processes the replica's output. Records accumulate during a write, and form the next group commit.
     ///
     /// Replication batches the writes of many callers, and under load each completed batch starts the next
     /// one. If it inherited the span of the current turn, that caller's trace would never complete.
@@ -70,36 +64,31 @@ impl Member {
     }
 
     fn process_output(&mut self, common: &mut Common, cx: &mut Cx) -> Result<(), Fault> {
-        while self.journal_state == JournalState::Idle
+        if self.journal_state == JournalState::Idle
             && (self.replica.has_output() || self.needs_early_checkpoint())
         {
-            let output = self.replica.take_output();
-            let state = self.compact_log(common);
-            if output.records.is_empty() && state.is_none() {
-                if self.perform(output.after_write, common, cx)?.is_break() {
-                    break;
-                }
-                continue;
-            }
-            self.journal_state = JournalState::Writing;
-            self.volume.on_write(output.records.encoded.len());
-            self.latency.begin(cx.now(), self.replica.extra_time_for_write(&output.records));
-            let journal = self.journal.clone();
-            let written = unblock_disk(cx, move || write(&journal, output.records, state));
-            self.await_write(written, output.after_write, cx);
-            _ = self.perform(output.during_write, common, cx)?; // the write ends this loop anyway
+            self.write_if_needed(common, cx);
+            self.trim_log(common);
+            self.flush_packets(cx);
         }
+        if self.replica.has_effects() {
+            self.perform_effects(common, cx)?;
+        }
+        self.send_packets(cx);
         Ok(())
     }
 
-    /// Starts a journal write. `effects` are performed only once the records are durable.
-    fn await_write(
-        &mut self,
-        write: impl Future<Output = io::Result<Option<StartedCheckpoint>>> + Send + 'static,
-        effects: Effects,
-        cx: &Cx,
-    ) {
-        let written = write.map(|result| JournalWrite { result, effects });
+    fn write_if_needed(&mut self, common: &Common, cx: &Cx) {
+        if !self.replica.has_records() && !self.is_checkpoint_due(common) {
+            return;
+        }
+        let records = self.replica.begin_write();
+        let state = self.is_checkpoint_due(common).then(|| self.begin_checkpoint(common));
+        self.journal_state = JournalState::Writing;
+        self.volume.on_write(records.encoded.len());
+        self.latency.begin(cx.now(), self.replica.extra_time_for_write(&records));
+        let journal = self.journal.clone();
+        let written = unblock_disk(cx, move || write(&journal, records, state));
         self.journal_write = Polled::start(cx, written, Server::poll_journal_write);
     }
 
@@ -110,12 +99,11 @@ impl Member {
         common: &mut Common,
         cx: &mut Cx,
     ) -> Result<(), Fault> {
-        let JournalWrite { result, effects } = written;
-        match result {
+        match written {
             Ok(Some(checkpoint)) => self.write_checkpoint(checkpoint, cx),
             Ok(None) => {}
             Err(error) if is_full(&error) => {
-                self.wait_for_space(&error, effects, common, cx);
+                self.wait_for_space(&error, common, cx);
                 return Ok(());
             }
             Err(error) => return Err(Fault::Disk(error)),
@@ -123,11 +111,12 @@ impl Member {
         if self.journal_state == JournalState::Writing {
             let time = self.latency.end(cx); // time spent waiting for free space is not latency
             common.latencies.fsync.record(time);
+            // The wait for this turn is not the fault of the disk.
+            let time = time.saturating_sub(woken_at.map_or(Duration::ZERO, |at| cx.now().saturating_sub(at)));
+            self.replication.on_completed(time);
             // A node that catches up writes far more at once than its peers.
             if common.readiness.has_caught_up() && !self.replica.is_missing_commits() {
-                // The wait for this turn is not the fault of the disk.
-                let waited = woken_at.map_or(Duration::ZERO, |at| cx.now().saturating_sub(at));
-                self.judge.on_write(time.saturating_sub(waited));
+                self.judge.on_write(time);
             }
         }
         self.journal_state = JournalState::Idle;
@@ -135,14 +124,13 @@ impl Member {
         if !std::mem::replace(&mut self.has_joined_store, true) {
             self.announce(common, cx);
         }
-        if self.perform(effects, common, cx)?.is_continue() {
-            self.advance(common, cx)?;
-        }
-        Ok(())
+        let promises = self.replica.end_write();
+        self.send_all(promises, cx);
+        self.advance(common, cx)
     }
 
     /// Retries a write whose records the journal has kept in its buffer.
-    fn wait_for_space(&mut self, error: &io::Error, effects: Effects, common: &Common, cx: &mut Cx) {
+    fn wait_for_space(&mut self, error: &io::Error, common: &Common, cx: &mut Cx) {
         if !self.is_journal_full() {
             log_line(cx, Level::Error, LOG_TARGET, "the store's disk is full, waiting for free space");
             // This node sends nothing now, so another one will soon be elected. The pending writes may never
@@ -158,7 +146,7 @@ impl Member {
             delay.await;
             retry.await
         };
-        self.await_write(written, effects, cx);
+        self.journal_write = Polled::start(cx, written, Server::poll_journal_write);
     }
 
     /// Writes a checkpoint concurrently with further appends, so that it does not hold up the leader's

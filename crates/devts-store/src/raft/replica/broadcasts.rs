@@ -4,7 +4,7 @@
 //! The leader broadcasts each new entry once, without waiting for responses. Under concurrent writes, every
 //! response therefore reports a log that is shorter than the leader's, and `noraft` requests a retransmission
 //! each time. Messages to a follower arrive in order, so the round that it echoes shows whether it should
-//! have had the missing entries already. A heartbeat during a slow write can overtake queued broadcasts,
+//! have had the missing entries already. A response during a slow write leaves out the entries of that write,
 //! which only causes a duplicate.
 //!
 //! This only ever suppresses a retransmission, so it cannot affect safety. It cannot stall a follower either:

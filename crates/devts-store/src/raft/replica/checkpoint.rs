@@ -134,7 +134,7 @@ impl Replica {
         self.proposals.forget(from_core(self.raft.log().snapshot_position()));
     }
 
-    /// Returns the full durable state, for a checkpoint. The output must have been taken, so that no pending
+    /// Returns the full durable state, for a checkpoint. Its write must have begun, so that no pending
     /// record predates it.
     ///
     /// If a retained log ends at the index `retained`, the checkpoint continues it, so that a restart leaves

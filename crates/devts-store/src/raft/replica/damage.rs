@@ -71,7 +71,7 @@ impl Replica {
             (None, None) => None,
         };
         if let Some(lost) = lost.filter(|_| !self.lagging.contains_key(&to)) {
-            self.pending.packets.push((to, self.append(lost)));
+            self.pending.push(to, self.append(lost));
         }
         if self.under_repair.insert(to) {
             self.pending.lost_data.insert(to);

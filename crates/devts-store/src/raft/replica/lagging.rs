@@ -4,11 +4,10 @@
 //! from the retained log and then from memory, or a snapshot if its next entry is in neither. Broadcasts
 //! reach it without their entries, which it could only reject.
 //!
-//! Applied entries are committed and durable, so these appends do not wait for the leader's disk. Together
-//! with large batches and read-ahead, that lets the follower gain on a busy leader.
+//! Large batches and read-ahead let the follower gain on a busy leader.
 
 use super::pace::Pace;
-use super::{MAX_BURST, Replica, Round};
+use super::{MAX_BURST, Packets, Replica, Round};
 use crate::raft::convert::{from_core, to_core};
 use crate::raft::message::{Body, Packet};
 use crate::storage::excerpt::Excerpt;
@@ -25,7 +24,7 @@ const MAX_GAP: usize = 256 << 10;
 /// What the caller has to do for the lagging followers. `F` identifies a part of the retained log.
 pub(crate) struct CatchUp<F> {
     /// The packets to send immediately.
-    pub(crate) packets: Vec<(DiskId, Packet)>,
+    pub(crate) packets: Packets,
     /// The parts to read and pass to [`Replica::on_retained_read`].
     pub(crate) reads: Vec<(DiskId, F)>,
 }
@@ -182,23 +181,19 @@ impl Replica {
         }
     }
 
-    /// Sends the rest of the log, so that the next broadcast continues it. These entries may not be durable
-    /// yet, so they take the ordinary way through the output.
+    /// Sends the rest of the log, so that the next broadcast continues it. These entries must not overtake
+    /// earlier broadcasts, so they take the ordinary way through the output.
     fn resume_broadcasts(&mut self, to: DiskId, after: Position) {
         let Some(rest) = self.raft.log().entries().since(to_core(after)) else { return };
         self.round += 1;
         self.catch_up_rounds.insert(to, Round { term: self.term(), number: self.round });
         let entries = self.entries(&rest, MAX_BURST);
-        let body = Body::AppendEntries { after, entries, commit: self.committed(), round: self.round };
-        self.pending.packets.push((to, self.packet_with(body)));
+        let body = Body::AppendEntries { after, entries, commit: self.durable_commit(), round: self.round };
+        self.pending.push(to, self.packet_with(body));
     }
 
     fn append_excerpt(&self, Excerpt { after, entries }: Excerpt) -> Packet {
         self.packet_with(Body::AppendEntries { after, entries, commit: self.applied, round: self.round })
-    }
-
-    fn packet_with(&self, body: Body) -> Packet {
-        Packet { store_id: self.store_id(), from: self.me, term: self.term(), body }
     }
 
     /// Returns up to `budget` bytes of the applied entries after `index`, if memory has any.

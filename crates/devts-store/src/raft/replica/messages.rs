@@ -14,13 +14,20 @@ impl Replica {
     /// Moves the core's pending actions to the output. This must follow every message, because the core's own
     /// queue merges the actions of consecutive messages.
     pub(super) fn drain(&mut self) {
+        if self.raft.actions().is_empty() {
+            return;
+        }
         let mut voted = false;
         while let Some(action) = self.raft.actions_mut().next() {
             match action {
                 Action::SetElectionTimeout => self.resets_timer = true,
-                Action::SaveCurrentTerm | Action::SaveVotedFor => voted = true,
+                Action::SaveCurrentTerm | Action::SaveVotedFor => {
+                    voted = true;
+                    self.durability.on_state_changed();
+                }
                 Action::AppendLogEntries(list) => {
                     let after = list.prev_position().index.get();
+                    self.durability.on_truncated(after);
                     // Persist the commit index together with the append, so that a restart can apply these
                     // entries without a leader. This record truncates the log at `after`, just as the append
                     // does.
@@ -36,9 +43,9 @@ impl Replica {
                 Action::InstallSnapshot(_) => {} // `catch_up` decides, because it knows the retained log
             }
         }
-        self.pending.packets.truncate(MAX_UNSENT);
+        self.pending.appends.truncate(MAX_UNSENT);
+        self.pending.promises.truncate(MAX_UNSENT);
         if voted {
-            self.pending.has_vote = true;
             let vote = self.raft.voted_for().map(|id| id.get());
             Record::Vote { term: self.raft.current_term().get(), vote }
                 .add_to(&mut self.pending.records.encoded);
@@ -50,7 +57,7 @@ impl Replica {
     /// to catch-up.
     fn broadcast(&mut self, mut message: Message) {
         if let Message::AppendEntriesCall { commit_index, .. } = &message {
-            self.announced_commit = commit_index.get();
+            self.announced_commit = commit_index.get().min(self.durable_commit());
         }
         let mut bytes = 0;
         while bytes < MAX_BURST {
@@ -68,7 +75,7 @@ impl Replica {
                 {
                     *entries = Vec::new();
                 }
-                self.pending.packets.push((to, packet));
+                self.pending.push(to, packet);
             }
             let Message::AppendEntriesCall { entries: unsent, .. } = &mut message else { return };
             let Some((last_sent, _)) = unsent.iter_with_positions().take(count).last() else { return };
@@ -92,7 +99,7 @@ impl Replica {
             }
         }
         let packet = self.packet(message);
-        self.pending.packets.push((to, packet));
+        self.pending.push(to, packet);
     }
 
     /// Returns whether another catch-up message may be sent to a follower. If so, starts a new round for it.
@@ -127,11 +134,15 @@ impl Replica {
             Message::AppendEntriesCall { commit_index, entries, .. } => Body::AppendEntries {
                 after: from_core(entries.prev_position()),
                 entries: self.entries(entries, MAX_APPEND),
-                commit: commit_index.get(),
+                commit: commit_index.get().min(self.durable_commit()),
                 round: self.round,
             },
         };
         Packet { store_id: self.store_id(), from: self.me, term, body }
+    }
+
+    pub(super) fn packet_with(&self, body: Body) -> Packet {
+        Packet { store_id: self.store_id(), from: self.me, term: self.term(), body }
     }
 
     /// Returns the entries with their payloads, up to a total of `budget` bytes but at least one entry.

@@ -1,40 +1,26 @@
-//! The side effects that a replica requests, and the order in which they must be performed.
+//! The side effects that a replica requests: records to write, packets to send, and entries to apply.
 //!
-//! An [`Output`] has records to persist, and [`Effects`]: packets to send and entries to apply. Raft is only
-//! safe if a vote or an acknowledgement survives a crash of its sender, so effects wait for their records.
+//! The caller may ask for packets and [`Effects`] at any time, also during a write, and gets only what is safe
+//! then. A vote or an acknowledgement is a *promise* that must survive a crash of its sender, so it waits for
+//! all records before it. An append promises nothing, and waits only for the term and the vote.
 //!
-//! One exception lets a commit cost one fsync instead of two. If the records only extend the log, the leader
-//! sends the new entries while it writes them, and any replica applies the entries that are already durable.
-//! A leader that loses the new entries in a crash is like any node that has not received them.
-//!
-//! The leader must still count towards a quorum only with durable entries, but `noraft` counts its whole log.
-//! While a write is in progress, a follower's response can therefore raise the commit index too early. That
-//! index, and the end of a joint configuration that it may trigger, leave the replica only in the next
-//! output, which is taken once the write has completed.
+//! `docs/internals/store.md` has the argument for safety, under "What waits for the disk".
 
 use super::Replica;
-use crate::raft::convert::to_core;
 use crate::raft::message::{Body, Packet};
 use crate::raft::timer::extra_time;
 use crate::storage::journal::Records;
 use crate::storage::progress::Progress;
 use crate::storage::record::{DiskId, DurableState, Position};
+use noraft::LogIndex;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-#[derive(Debug, Default)]
-pub(crate) struct Output {
-    /// The records to persist, as one group commit.
-    pub(crate) records: Records,
-    /// What can be done while the records are being written.
-    pub(crate) during_write: Effects,
-    /// What must wait until the records are durable.
-    pub(crate) after_write: Effects,
-}
+/// Packets with their receivers.
+pub(crate) type Packets = Vec<(DiskId, Packet)>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Effects {
-    pub(crate) packets: Vec<(DiskId, Packet)>,
     /// The followers that need a snapshot.
     pub(crate) snapshots: BTreeSet<DiskId>,
     /// The followers that have lost acknowledged entries and are being repaired.
@@ -47,84 +33,155 @@ pub(crate) struct Effects {
     pub(crate) tail: Position,
 }
 
-/// What has accumulated since the last output was taken.
+/// What the caller has not taken yet.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
     pub(super) records: Records,
-    /// Whether the records change the term or the vote.
-    pub(super) has_vote: bool,
-    pub(super) packets: Vec<(DiskId, Packet)>,
+    pub(super) appends: Packets,
+    /// The other packets. They wait for `records`, and for the write in progress.
+    pub(super) promises: Packets,
     pub(super) snapshots: BTreeSet<DiskId>,
     pub(super) lost_data: BTreeSet<DiskId>,
+    /// Whether the disk holds more than the last [`Effects`] have reported.
+    pub(super) has_progress: bool,
+}
+
+impl Pending {
+    pub(super) fn push(&mut self, to: DiskId, packet: Packet) {
+        if matches!(packet.body, Body::AppendEntries { .. }) {
+            return self.appends.push((to, packet));
+        }
+        // A response to an append says all that the one before it does, and both would leave together.
+        let is_response = |packet: &Packet| matches!(packet.body, Body::AppendEntriesResponse { .. });
+        self.promises.pop_if(|(receiver, last)| *receiver == to && is_response(last) && is_response(&packet));
+        self.promises.push((to, packet));
+    }
 }
 
 impl Replica {
-    /// Returns whether there is anything to persist, send or apply.
+    /// Returns whether there may be anything to write, send or apply.
     pub(crate) fn has_output(&self) -> bool {
-        let Pending { records, packets, snapshots, .. } = &self.pending;
-        !self.raft.actions().is_empty()
-            || !records.is_empty()
-            || !packets.is_empty()
-            || !snapshots.is_empty()
-            || self.committed() > self.applied
+        !self.pending.records.is_empty() || self.has_packets() || self.has_effects()
     }
 
-    /// Takes the pending output. The records of the previous one must be durable.
-    pub(crate) fn take_output(&mut self) -> Output {
+    /// Returns whether there are records to write.
+    pub(crate) fn has_records(&mut self) -> bool {
         self.drain();
-        let last = self.last();
-        self.on_disk = std::mem::replace(&mut self.being_written, last);
-        self.released_commit = self.committed();
-        self.refresh_commit_index();
-        let may_overlap = self.may_overlap_write();
-        let Pending { records, packets, snapshots, lost_data, .. } = std::mem::take(&mut self.pending);
-        self.count_records(&records);
-
-        let commit = self.released_commit;
-        let progress = self.progress();
-        let tail = if last.term == progress.term { last } else { Position::default() };
-        let mut after_write = Effects { packets, snapshots, lost_data, commit, progress, tail };
-        let mut during_write = Effects::default();
-        if may_overlap {
-            let is_append = |(_, packet): &mut (_, Packet)| matches!(packet.body, Body::AppendEntries { .. });
-            during_write.packets = after_write.packets.extract_if(.., is_append).collect();
-            during_write.commit = commit;
-        }
-        Output { records, during_write, after_write }
+        !self.pending.records.is_empty()
     }
 
-    /// Gives the current commit index to the appends that have waited for the previous write.
-    ///
-    /// A follower acts on a new commit index only between its writes. If the index arrived after the append,
-    /// the follower's callers would wait for the fsync of entries that do not concern them.
+    /// Takes the records for one group commit. The previous write must have completed.
+    pub(crate) fn begin_write(&mut self) -> Records {
+        self.drain();
+        self.durability.begin_write(self.last().index);
+        self.promises_of_write = std::mem::take(&mut self.pending.promises);
+        let records = std::mem::take(&mut self.pending.records);
+        self.count_records(&records);
+        records
+    }
+
+    /// Called once those records are durable. Returns the packets that have waited for them.
+    pub(crate) fn end_write(&mut self) -> Packets {
+        self.durability.end_write();
+        self.pending.has_progress = true;
+        self.count_early_acknowledgements();
+        std::mem::take(&mut self.promises_of_write)
+    }
+
+    /// Returns whether [`take_packets`](Replica::take_packets) may return any.
+    pub(crate) fn has_packets(&self) -> bool {
+        !self.raft.actions().is_empty() || !self.pending.appends.is_empty() || self.has_due_promises()
+    }
+
+    fn has_due_promises(&self) -> bool {
+        !self.pending.promises.is_empty() && self.pending.records.is_empty() && !self.durability.is_writing()
+    }
+
+    /// Returns whether this leader has appended entries since its packets were last taken.
+    pub(crate) fn has_unsent_entries(&self) -> bool {
+        self.is_leader() && self.last().index > self.sent_until
+    }
+
+    /// Takes the packets that may be sent now.
+    pub(crate) fn take_packets(&mut self) -> Packets {
+        self.drain();
+        if !self.durability.is_state_durable() {
+            return Packets::new();
+        }
+        self.sent_until = self.last().index;
+        self.refresh_commit_index();
+        let mut packets = std::mem::take(&mut self.pending.appends);
+        if self.has_due_promises() {
+            packets.append(&mut self.pending.promises);
+        }
+        packets
+    }
+
+    pub(crate) fn has_effects(&self) -> bool {
+        let Pending { snapshots, lost_data, has_progress, .. } = &self.pending;
+        *has_progress
+            || self.durable_commit() > self.applied
+            || !snapshots.is_empty()
+            || !lost_data.is_empty()
+    }
+
+    /// Takes the effects that may be performed now.
+    pub(crate) fn take_effects(&mut self) -> Effects {
+        self.released_commit = self.durable_commit();
+        let commit = self.released_commit;
+        let Some(end) = self.durable_end() else { return Effects { commit, ..Effects::default() } };
+        let term = self.term();
+        self.pending.has_progress = false;
+        Effects {
+            snapshots: std::mem::take(&mut self.pending.snapshots),
+            lost_data: std::mem::take(&mut self.pending.lost_data),
+            commit,
+            progress: Progress { term, index: commit.max(self.applied) },
+            tail: if end.term == term { end } else { Position::default() },
+        }
+    }
+
+    /// Returns the commit index that this replica may act on, and tell others.
+    pub(crate) fn durable_commit(&self) -> u64 {
+        match self.durability.is_state_durable() {
+            true => self.committed().min(self.durability.end()),
+            false => self.released_commit,
+        }
+    }
+
+    /// Returns the last durable position, or `None` while a term, a vote or a snapshot waits for the disk.
+    pub(super) fn durable_end(&self) -> Option<Position> {
+        let index = self.durability.is_state_durable().then(|| self.durability.end())?;
+        let term = self.raft.log().entries().get_term(LogIndex::new(index));
+        Some(Position { term: term.expect("only applied entries are trimmed").get(), index })
+    }
+
+    /// Returns a follower's response that acknowledges only its durable entries, and so need not wait for the
+    /// write in progress. The leader will take the other entries for lost, so this is only for slow writes.
+    pub(crate) fn response_during_write(&self) -> Option<(DiskId, Packet)> {
+        let leader = self.leader().filter(|_| !self.is_leader() && self.leader_round.term == self.term())?;
+        let body = Body::AppendEntriesResponse { last: self.durable_end()?, round: self.leader_round.number };
+        Some((leader, self.packet_with(body)))
+    }
+
+    /// Gives the current commit index to the appends that have waited, which saves a message of its own.
     ///
     /// The index is capped at `after`, up to which a follower that accepts the append has the leader's log.
     /// An append of an earlier term is left unchanged, because its log may have been overwritten since.
     fn refresh_commit_index(&mut self) {
         let term = self.term();
-        for (_, packet) in self.pending.packets.iter_mut().filter(|(_, packet)| packet.term == term) {
+        let current = self.durable_commit();
+        for (_, packet) in self.pending.appends.iter_mut().filter(|(_, packet)| packet.term == term) {
             if let Body::AppendEntries { after, commit, .. } = &mut packet.body {
-                *commit = self.released_commit.min(after.index).max(*commit);
+                *commit = current.min(after.index).max(*commit);
             }
         }
     }
 
-    /// Returns the index up to which this replica may have applied its log, given whether the records of the
-    /// last output are durable yet. That is the end of the durable log, unless a snapshot is beyond it.
-    pub(crate) fn applicable(&self, is_output_durable: bool) -> u64 {
-        let durable = if is_output_durable { self.being_written } else { self.on_disk };
-        durable.index.max(self.installed)
-    }
-
-    /// Returns whether the pending records only extend the durable log, beyond all committed entries. The
-    /// last condition fails on a follower that is behind, and on a leader that is the only voter.
-    fn may_overlap_write(&self) -> bool {
-        let Pending { records, has_vote, .. } = &self.pending;
-        !records.is_empty()
-            && records.state.is_none()
-            && !has_vote
-            && self.raft.log().entries().contains(to_core(self.on_disk))
-            && self.committed() <= self.on_disk.index
+    /// Returns the index up to which this replica may have applied its log. That is the end of the durable
+    /// log, unless a snapshot is beyond it.
+    pub(crate) fn applicable(&self) -> u64 {
+        self.durability.end().max(self.installed)
     }
 
     /// Returns how much longer than usual the write of these records may take, because of large entries.
@@ -132,7 +189,7 @@ impl Replica {
         if extra_time(records.encoded.len()).is_zero() {
             return Duration::ZERO;
         }
-        let written = self.proposals.lens().rev().take_while(|(index, _)| *index > self.on_disk.index);
+        let written = self.proposals.lens().rev().take_while(|(index, _)| *index > self.durability.end());
         written.map(|(_, len)| extra_time(len)).sum()
     }
 

@@ -12,7 +12,7 @@ impl Replica {
     pub(crate) fn begin_round(&mut self) -> (u64, u64) {
         self.raft.heartbeat();
         self.round += 1;
-        (self.round, self.released_commit)
+        (self.round, self.durable_commit())
     }
 
     /// Returns the highest round that a quorum has echoed in this term.

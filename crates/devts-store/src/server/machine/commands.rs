@@ -11,7 +11,6 @@ use crate::server::Server;
 use crate::server::common::Common;
 use crate::server::context::Cx;
 use crate::server::member::Member;
-use crate::storage::journal::JournalState;
 use crate::storage::proposal::{Command, Proposal};
 use bytes::{Bytes, BytesMut};
 use devts::Event;
@@ -136,14 +135,13 @@ impl Member {
     }
 
     /// Returns the calls of the next batch, or `None` if no batch is due.
-    fn next_calls(&self, common: &mut Common, cx: &mut Cx) -> Option<Vec<Call>> {
+    fn next_calls(&mut self, common: &mut Common, cx: &mut Cx) -> Option<Vec<Call>> {
         let callers = &common.machine.callers;
-        // A leader could neither write nor replicate the commands before its current write has completed.
-        let is_writing = self.replica.is_leader() && self.journal_state != JournalState::Idle;
         match callers.sendable(self.replica.term()) {
             Sendable::Nothing => None,
             Sendable::EmptyBatch => Some(Vec::new()),
-            Sendable::Commands if is_writing || callers.is_gathering() => None,
+            Sendable::Commands if callers.is_gathering() => None,
+            Sendable::Commands if self.replica.is_leader() && !self.may_replicate(cx) => None,
             Sendable::Commands => Some(self.admit_calls(common, cx)).filter(|calls| !calls.is_empty()),
         }
     }

@@ -151,18 +151,24 @@ impl Server {
 }
 
 impl Member {
-    /// Trims the in-memory log, and returns the state for a checkpoint if one is due. The replica's output
-    /// must just have been taken.
-    pub(super) fn compact_log(&mut self, common: &Common) -> Option<DurableState> {
-        let is_early = self.needs_early_checkpoint();
+    pub(super) fn is_checkpoint_due(&self, common: &Common) -> bool {
+        let limits = common.host.log_limits(common.machine_type, &self.replica);
+        self.needs_early_checkpoint()
+            || (!self.writes_checkpoint && self.replica.needs_checkpoint(limits.journal))
+    }
+
+    /// Returns the state for a checkpoint that follows the write which has just begun.
+    pub(super) fn begin_checkpoint(&mut self, common: &Common) -> DurableState {
+        let limits = common.host.log_limits(common.machine_type, &self.replica);
+        self.volume.on_checkpoint_started(&self.replica);
+        self.replica.checkpoint(self.retention.next_after(&limits, &self.replica))
+    }
+
+    /// Trims the log in memory.
+    pub(super) fn trim_log(&mut self, common: &Common) {
         let replica = &mut self.replica;
         let limits = common.host.log_limits(common.machine_type, replica);
         let retained = self.retention.next_after(&limits, replica);
-        let is_due = is_early || (!self.writes_checkpoint && replica.needs_checkpoint(limits.journal));
-        if is_due {
-            self.volume.on_checkpoint_started(replica);
-        }
-        let state = is_due.then(|| replica.checkpoint(retained));
         let is_connected = |disk| self.known.members.node(disk).is_some();
         let needed = match retained {
             None => replica.needed_after(is_connected),
@@ -178,7 +184,6 @@ impl Member {
         if !common.machine_type.is_none() {
             replica.drop_first_entry();
         }
-        state
     }
 
     /// Writes the next file of the retained log if one is due, and removes the files beyond its bounds.

@@ -63,7 +63,7 @@ impl Member {
             return;
         }
         let journal = journal.clone();
-        let records = self.replica.take_output().records;
+        let records = self.replica.begin_write();
         if unblock_disk(cx, move || write(&journal, records, None)).await.is_ok() {
             for (to, packet) in self.replica.final_appends() {
                 if let Some(node) = self.known.members.node(to) {

@@ -1,0 +1,80 @@
+//! Sends the replica's packets, also while it writes.
+
+use super::context::Cx;
+use super::member::Member;
+use crate::raft::message::Packet;
+use crate::raft::replica::Packets;
+use crate::storage::journal::JournalState;
+use crate::storage::record::DiskId;
+use crate::support::logging::warn_throttled;
+use devts::errors::SendError;
+
+const LOG_TARGET: &str = "devts_nodes::store::server::apply";
+
+impl Member {
+    /// Returns whether the disk is full or hung. The node then sends nothing, so that another one is elected.
+    pub(super) fn is_silent(&self, cx: &Cx) -> bool {
+        match self.journal_state {
+            JournalState::Idle => false,
+            JournalState::Writing => self.latency.may_hang(cx.now()),
+            JournalState::Full => true,
+        }
+    }
+
+    /// Returns whether a leader sends new entries now, instead of gathering them for its next write.
+    pub(super) fn may_replicate(&mut self, cx: &Cx) -> bool {
+        self.journal_state == JournalState::Idle || (!self.is_silent(cx) && self.replication.may_start(cx))
+    }
+
+    /// Sends the packets that need not wait any longer.
+    pub(super) fn send_packets(&mut self, cx: &mut Cx) {
+        if !self.replica.has_packets() || self.is_silent(cx) {
+            return;
+        }
+        if !self.replica.has_unsent_entries() || self.may_replicate(cx) {
+            self.flush_packets(cx);
+        }
+    }
+
+    /// Sends all packets that are safe to send.
+    pub(super) fn flush_packets(&mut self, cx: &mut Cx) {
+        if self.replica.has_unsent_entries() {
+            self.replication.on_started(cx.now());
+        }
+        let packets = self.replica.take_packets();
+        self.send_all(packets, cx);
+    }
+
+    /// Keeps a follower's responses flowing during a slow write. Otherwise slow disks would cause one election
+    /// after another.
+    pub(super) fn respond_during_write(&mut self, cx: &mut Cx) {
+        if self.journal_state == JournalState::Writing
+            && self.latency.is_heartbeat_due(cx.now())
+            && let Some((leader, response)) = self.replica.response_during_write()
+        {
+            self.send(leader, response, cx);
+        }
+    }
+
+    pub(super) fn send_all(&mut self, packets: Packets, cx: &mut Cx) {
+        // Any packet counts, to be safe: it may carry a vote or an acknowledgement that a peer relies on.
+        self.known.has_taken_part |= !packets.is_empty() || self.replica.is_leader();
+        for (to, packet) in packets {
+            self.send(to, packet, cx);
+        }
+    }
+
+    /// Sends a packet on a best-effort basis. Raft retransmits lost messages.
+    pub(super) fn send(&mut self, to: DiskId, packet: Packet, cx: &mut Cx) {
+        self.transit.on_sent(&packet);
+        if let Some(node) = self.known.members.node(to)
+            && let Err(SendError::TooLarge { len, max, .. }) = cx.send(node, packet)
+        {
+            let text = format!(
+                "{} cannot catch up: the snapshot has {len} bytes, but a message is limited to {max}",
+                self.known.members.name(to)
+            );
+            warn_throttled(cx, LOG_TARGET, "large state", text);
+        }
+    }
+}
