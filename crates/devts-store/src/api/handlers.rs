@@ -5,7 +5,7 @@
 
 use crate::raft::message::{
     ClientRequest, ClientResponse, FollowerQuery, Hello, Introduction, LeadershipQuery, NewerLogQuery,
-    ProposalPosition, ProposeInTerm, Refusal,
+    ProposalPosition, ProposeInTerm, Refusal, WitnessedRead,
 };
 use crate::raft::placement::Placement;
 use crate::remote::backup::{BackupRequest, StaleBackupRequest};
@@ -44,7 +44,7 @@ fn membership(table: &mut Table) {
     table.on(|server, Introduction { hello, placement }, cx| server.on_hello(hello, placement, cx));
     table.on(|server, _: StopAnnouncement, cx| server.on_stop_announcement(cx));
     table.on(|server, _: ActivityRequest, cx| Activity::of(server, cx));
-    table.on(|server, report, cx| server.on_report(report, cx.now()));
+    table.on(|server, report, cx| server.on_report(report, cx));
     table.on(|server, notice, cx| server.on_rolled_back(notice, cx));
     table.on(|server, request, cx| server.on_reinstate(request, cx));
 }
@@ -59,6 +59,8 @@ fn replication(table: &mut Table) {
 }
 
 fn leadership(table: &mut Table) {
+    table.on(Server::on_ping);
+    table.on(Server::on_echo);
     table.on(Server::on_campaign_request);
     table.on_deferred(Server::on_yield_request);
     table.on_deferred(|_, request: LeadRequest, reply, cx| request.respond(reply, cx));
@@ -71,7 +73,10 @@ fn leadership(table: &mut Table) {
 fn calls_of_replicas(table: &mut Table) {
     table.on_deferred(|server, request, reply, cx| match request {
         ClientRequest::Write(write) => _ = handlers::write(server, write, reply, cx),
-        ClientRequest::Read => server.begin_read(reply, cx),
+        ClientRequest::Read => server.on_read_request(None, reply, cx),
+    });
+    table.on_deferred(|server, WitnessedRead { follower }, reply, cx| {
+        server.on_read_request(Some(follower), reply, cx);
     });
     table.on_deferred(|server, ProposeInTerm { term, propose }, reply, cx| match term == server.term() {
         true => handlers::propose(server, propose, reply, cx),

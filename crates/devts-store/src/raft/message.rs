@@ -84,6 +84,47 @@ pub(crate) enum ClientRequest {
     Read,
 }
 
+/// Says that a disk was in this term when it sent the message, and so had elected no later leader.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Witness {
+    pub(crate) store_id: u64,
+    pub(crate) disk: DiskId,
+    pub(crate) term: u64,
+}
+
+/// Starts a round for reads. Unlike a heartbeat it does not concern the log, so its [`Echo`] waits for no
+/// write.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.ping", background)]
+pub(crate) struct Ping {
+    pub(crate) leader: Witness,
+    pub(crate) round: u64,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.echo", background)]
+pub(crate) struct Echo {
+    pub(crate) follower: Witness,
+    pub(crate) round: u64,
+}
+
+/// A [`ClientRequest::Read`] that needs no round if its sender and the leader are a quorum.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.read-index", reply = ClientResponse, background)]
+pub(crate) struct WitnessedRead {
+    pub(crate) follower: Witness,
+}
+
+/// Says which messages a node handles. It is 0 up to release 0.1.3.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Revision(u32);
+
+impl Revision {
+    /// Adds `ping`, `echo`, `read-index` and `next-commands`.
+    pub(crate) const OVERLAPPING: Revision = Revision(1);
+    pub(crate) const CURRENT: Revision = Revision::OVERLAPPING;
+}
+
 /// A write that a node forwards to the leader, which sends the write's [`ProposalPosition`] immediately.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Propose {

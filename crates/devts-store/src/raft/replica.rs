@@ -39,8 +39,8 @@ const MAX_UNWRITTEN: usize = 8 << 20;
 /// any message loss.
 const MAX_UNSENT: usize = 4096;
 
-/// A sequence number for a leader's heartbeats and appends, which followers echo in their responses. It is
-/// only meaningful within its term.
+/// A sequence number for a leader's heartbeats, appends and pings, which followers echo. It is only
+/// meaningful within its term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Round {
     term: u64,
@@ -52,6 +52,7 @@ struct Round {
 pub(crate) struct Replica {
     me: DiskId,
     founders: BTreeSet<DiskId>,
+    store_id: u64,
     raft: Node,
     proposals: Proposals,
     map: Map,
@@ -87,6 +88,8 @@ pub(crate) struct Replica {
     caught_up_at: Position,
     /// The highest round that each follower has echoed in the response to an append.
     confirmed: SortedMap<DiskId, Round>,
+    /// The highest round that each follower has echoed in any way. It says nothing about its log.
+    echoed: SortedMap<DiskId, Round>,
     broadcasts: Broadcasts,
     /// The commit index in the last broadcast.
     announced_commit: u64,
@@ -129,6 +132,7 @@ impl Replica {
         let last = from_core(entries.last_position());
         let mut replica = Replica {
             me,
+            store_id: hash_words(&Vec::from_iter(saved.founders.iter().copied())),
             founders: saved.founders,
             raft,
             proposals: Proposals::default(),
@@ -150,6 +154,7 @@ impl Replica {
             leader_commit: 0,
             caught_up_at: Position::default(),
             confirmed: SortedMap::new(),
+            echoed: SortedMap::new(),
             broadcasts: Broadcasts::default(),
             announced_commit: 0,
             catch_up_rounds: SortedMap::new(),
@@ -181,7 +186,7 @@ impl Replica {
     /// Returns the id of the store. Every packet carries it, so that two stores in one cluster ignore each
     /// other's Raft messages.
     pub(crate) fn store_id(&self) -> u64 {
-        hash_words(&self.founders.iter().copied().collect::<Vec<_>>())
+        self.store_id
     }
 
     pub(crate) fn map(&self) -> &Map {
@@ -272,6 +277,12 @@ impl Replica {
     /// Returns the voters and the learners of the latest configuration.
     pub(crate) fn disks(&self) -> BTreeSet<DiskId> {
         self.raft.config().unique_nodes().map(noraft::NodeId::get).collect()
+    }
+
+    /// Returns the other voters of the latest configuration, from both halves of a joint one.
+    pub(crate) fn other_voters(&self) -> impl Iterator<Item = DiskId> {
+        let config = self.raft.config();
+        config.voters.union(&config.new_voters).map(|id| id.get()).filter(|disk| *disk != self.me)
     }
 
     /// Returns whether a disk votes in the latest configuration, or in either half of a joint one.

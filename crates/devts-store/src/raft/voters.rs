@@ -135,7 +135,7 @@ impl Reconfiguration {
             spares.retain(|spare| self.probe.is_some_and(|round| replica.has_echoed(*spare, round)));
             step = self.next_step(replica, members, &spares, handover, node);
             if self.probe.is_none() || step.promote.is_some() {
-                self.probe = Some(replica.begin_round().0);
+                self.probe = Some(replica.begin_round());
             }
         }
 

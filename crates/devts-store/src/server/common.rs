@@ -24,7 +24,6 @@ use crate::storage::temporary::TemporaryFiles;
 use crate::support::gate::Gate;
 use crate::support::overload::Excess;
 use crate::triage::Triage;
-use crate::waiters::readers::Readers;
 use crate::waiters::watchers::Watchers;
 use devts::__private::Overload;
 use devts::rt::Disk;
@@ -60,7 +59,6 @@ pub(super) struct Common {
     /// Judges the waiting commands.
     pub(super) overload: Overload,
     pub(super) reads: Reads,
-    pub(super) readers: Readers,
     pub(super) watchers: Watchers,
     pub(super) leader_feed: LeaderFeed,
     /// The leases that this node holds or is acquiring.
@@ -100,7 +98,6 @@ impl Common {
             host: Host::in_memory(machine_type),
             overload: Overload::default(),
             reads: Reads::default(),
-            readers: Readers::default(),
             watchers: Watchers::default(),
             leader_feed: LeaderFeed::default(),
             ownerships: Vec::new(),

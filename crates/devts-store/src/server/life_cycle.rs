@@ -271,7 +271,7 @@ impl Server {
                 let mut map = member.replica.into_map();
                 discard(cx, std::mem::take(&mut map.machine));
                 self.common.watchers.keep(map, applied);
-                self.common.readers.abandon_unconfirmed();
+                self.common.reads.abandon_rounds(cx);
                 member.known
             }
         }

@@ -55,7 +55,7 @@ impl Member {
             }
             self.retain_log(common, cx);
             common.host.advance(self, &mut common.machine, cx)?;
-            common.readers.respond(&self.replica, cx.now());
+            common.reads.complete_rounds(&self.replica, cx);
             self.review_succession(cx);
             self.publish_new_leader(common, cx);
             self.schedule_next_batch(common, cx);

@@ -46,7 +46,7 @@ impl Member {
     /// Returns whether this node is the leader, and a quorum has confirmed that within the given time.
     pub(super) fn leads_quorum(&self, common: &Common, now: Duration, within: Duration) -> bool {
         let is_alone = || !self.is_journal_full() && self.replica.is_quorum(|disk| disk == self.known.me);
-        self.replica.is_leader() && (is_alone() || now < common.readers.confirmed_at() + within)
+        self.replica.is_leader() && (is_alone() || now < common.reads.confirmed_at() + within)
     }
 
     /// Returns whether the nodes of a quorum of the voters are running. Those of another store do not count.

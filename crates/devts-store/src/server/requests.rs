@@ -1,4 +1,4 @@
-//! Reads and writes at the leader.
+//! Writes at the leader.
 
 use super::Server;
 use super::context::Cx;
@@ -58,14 +58,5 @@ impl Server {
         member.writers.add(at, writer);
         self.advance(cx);
         Some(at)
-    }
-
-    /// Responds with a read index, once a quorum has confirmed that this node is still the leader.
-    pub(crate) fn begin_read(&mut self, reply: Reply<ClientResponse>, cx: &mut Cx) {
-        let Some(member) = self.phase.member_mut().filter(|member| member.serves_as_leader()) else {
-            return reply.send(ClientResponse::Refused(Refusal::NotLeader));
-        };
-        self.common.readers.add(&mut member.replica, reply);
-        self.advance(cx);
     }
 }

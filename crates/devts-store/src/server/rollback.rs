@@ -4,13 +4,14 @@
 //! also notes its own progress beside its log, which reveals a damaged end even if those peers are down.
 //! [`rules::voting`](crate::rules::voting) decides what the node may do meanwhile.
 //!
-//! A report also says whether the voter is stalled or short of space, and whether a node is slow.
+//! A report also says whether the voter is stalled or short of space, whether a node is slow, and which
+//! messages it handles.
 
 use super::Server;
 use super::common::Common;
 use super::context::Cx;
 use super::member::Member;
-use crate::raft::message::{Body, ClientRequest, ClientResponse, Packet};
+use crate::raft::message::{Body, ClientRequest, ClientResponse, Packet, Revision};
 use crate::raft::replica::Replica;
 use crate::rules::health::Verdict;
 use crate::rules::rival::Rival;
@@ -50,6 +51,8 @@ pub(crate) struct ProgressReport {
     supply: Supply,
     #[serde(default)]
     verdict: Verdict,
+    #[serde(default)]
+    revision: Revision,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -64,6 +67,8 @@ pub(crate) struct ProgressResponse {
     /// See [`Reinstate`](super::second_store::Reinstate).
     #[serde(default)]
     reinstatements: u32,
+    #[serde(default)]
+    revision: Revision,
 }
 
 /// The leader has noticed that this disk lost acknowledged entries. Unlike the periodic reports, that also
@@ -201,9 +206,11 @@ impl Reports {
 
 impl Server {
     /// Records a peer's report. Returns `None` without a replica, so that the peer retries.
-    pub(crate) fn on_report(&mut self, report: ProgressReport, now: Duration) -> Option<ProgressResponse> {
-        let ProgressReport { disk, progress, is_abstaining, is_stalled, supply, verdict } = report;
+    pub(crate) fn on_report(&mut self, report: ProgressReport, cx: &Cx) -> Option<ProgressResponse> {
+        let ProgressReport { disk, progress, is_abstaining, is_stalled, supply, verdict, revision } = report;
+        let now = cx.now();
         let member = self.phase.member_mut()?;
+        member.known.members.set_revision(cx.from(), revision);
         if let Some(exchange) = member.reports.exchanges.get_mut(&disk) {
             let until = |holds| if holds { now + 3 * INTERVAL } else { Duration::ZERO };
             exchange.abstains_until = until(is_abstaining);
@@ -221,6 +228,7 @@ impl Server {
             last: replica.last(),
             rival: known.rival.clone(),
             reinstatements: known.reinstatements,
+            revision: Revision::CURRENT,
         })
     }
 
@@ -362,7 +370,8 @@ impl Member {
         // Until the peer has said what it remembers, a newer report would be mistaken for an earlier one.
         let unchecked = reports.opened_with.filter(|_| exchange.confirmed.is_none());
         let progress = if unchecked.is_some() { reports.first_report } else { reports.durable };
-        let has_news = is_voter && exchange.confirmed != Some(progress);
+        let has_news =
+            is_voter && (exchange.confirmed != Some(progress) || !self.known.members.knows_revision(node));
         let has_problem = is_stalled
             || is_abstaining
             || (supply, verdict) != Default::default()
@@ -374,14 +383,17 @@ impl Member {
         }
         exchange.next_report = cx.now() + INTERVAL;
         let handle = cx.handle();
-        let report =
-            ProgressReport { disk: self.known.me, progress, is_abstaining, is_stalled, supply, verdict };
+        let disk = self.known.me;
+        let revision = Revision::CURRENT;
+        let report = ProgressReport { disk, progress, is_abstaining, is_stalled, supply, verdict, revision };
         let response = async move { handle.request(node, report).timeout(INTERVAL).await };
         self.then(cx, response, move |member, common, cx, response| {
             let Some(exchange) = member.reports.exchanges.get_mut(&peer) else { return Ok(()) };
             exchange.was_asked = true;
-            if let Ok(Some(ProgressResponse { progress: remembered, last, rival, reinstatements })) = response
-            {
+            if let Ok(Some(response)) = response {
+                let ProgressResponse { progress: remembered, last, rival, reinstatements, revision } =
+                    response;
+                member.known.members.set_revision(node, revision);
                 exchange.confirmed = Some(progress);
                 exchange.last = Some(last);
                 member.on_rival_of_peer(rival, reinstatements, cx);

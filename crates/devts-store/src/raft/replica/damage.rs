@@ -44,6 +44,7 @@ impl Replica {
     /// if the round started after the follower had acknowledged that index, the response is fresh, and its
     /// disk has lost entries.
     pub(super) fn on_append_response(&mut self, from: DiskId, round: Round, last: Position) {
+        self.record_echo(from, round);
         let confirmed = self.confirmed.entry(from).or_default();
         *confirmed = round.max(*confirmed);
         if self.is_leader() && round.term == self.term() {

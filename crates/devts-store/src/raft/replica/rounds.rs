@@ -1,27 +1,72 @@
-//! Heartbeat rounds, with which a leader confirms that its followers still respond to it.
+//! Rounds, with which a leader confirms that its followers still respond to it.
 
 use super::{Replica, Round};
+use crate::raft::message::{Echo, Ping, Witness};
 use crate::storage::record::DiskId;
 use std::collections::BTreeSet;
 
 impl Replica {
-    /// Starts a heartbeat round for a ReadIndex read, and returns the round and the read index.
-    ///
-    /// The read index is valid once a quorum has [confirmed](Replica::confirmed_round) the round. The replica
-    /// must be [ready](Replica::is_ready).
-    pub(crate) fn begin_round(&mut self) -> (u64, u64) {
-        self.raft.heartbeat();
-        self.round += 1;
-        (self.round, self.durable_commit())
+    /// Returns the index that a read must see (ReadIndex). The replica must be [ready](Replica::is_ready), and
+    /// the index is valid once a quorum has confirmed that it still led after the read had started.
+    pub(crate) fn read_index(&self) -> u64 {
+        self.durable_commit()
     }
 
-    /// Returns the highest round that a quorum has echoed in this term.
+    /// Starts a round with a heartbeat, and returns its number.
+    pub(crate) fn begin_round(&mut self) -> u64 {
+        self.raft.heartbeat();
+        self.round += 1;
+        self.round
+    }
+
+    /// Starts a round with a ping, which the caller sends. If that is lost, the next heartbeat stands in.
+    pub(crate) fn ping(&mut self) -> Option<Ping> {
+        let leader = self.witness()?;
+        self.round += 1;
+        Some(Ping { leader, round: self.round })
+    }
+
+    /// Returns the response to a ping of this term.
+    pub(crate) fn echo(&self, Ping { leader, round }: Ping) -> Option<Echo> {
+        Some(Echo { follower: self.witness().filter(|_| self.shares_term_with(leader))?, round })
+    }
+
+    pub(crate) fn on_echo(&mut self, Echo { follower, round }: Echo) {
+        if self.shares_term_with(follower) {
+            self.record_echo(follower.disk, Round { term: follower.term, number: round });
+        }
+    }
+
+    pub(super) fn record_echo(&mut self, from: DiskId, round: Round) {
+        let echoed = self.echoed.entry(from).or_default();
+        *echoed = round.max(*echoed);
+    }
+
+    /// Returns `None` while a term, a vote or a snapshot waits for the disk.
+    pub(crate) fn witness(&self) -> Option<Witness> {
+        let witness = Witness { store_id: self.store_id(), disk: self.me, term: self.term() };
+        self.durability.is_state_durable().then_some(witness)
+    }
+
+    /// Returns whether this follower and this leader confirm a read as well as a round would.
+    pub(crate) fn is_confirmed_by(&self, follower: Witness) -> bool {
+        self.shares_term_with(follower) && self.is_quorum(|disk| disk == self.me || disk == follower.disk)
+    }
+
+    fn shares_term_with(&self, peer: Witness) -> bool {
+        peer.store_id == self.store_id() && peer.term == self.term()
+    }
+
+    /// Returns the highest round that a quorum has echoed in this term, or 0 if this replica does not lead.
     ///
     /// No later leader can have been elected before that round started: its election quorum would overlap
     /// with this one, and the common voter would have rejected our term.
     pub(crate) fn confirmed_round(&self) -> u64 {
-        let term = self.raft.current_term().get();
-        let round = |id: &noraft::NodeId| match self.confirmed.get(&id.get()) {
+        if !self.is_leader() {
+            return 0;
+        }
+        let term = self.term();
+        let round = |id: &noraft::NodeId| match self.echoed.get(&id.get()) {
             _ if id.get() == self.me => u64::MAX,
             Some(round) if round.term == term => round.number,
             _ => 0,
@@ -37,7 +82,7 @@ impl Replica {
         majority(&config.voters).min(majority(&config.new_voters)).min(self.round)
     }
 
-    /// Returns whether a follower has echoed `round` or a later one in this term.
+    /// Returns whether a follower has responded to an append of `round` or a later one in this term.
     pub(in crate::raft) fn has_echoed(&self, disk: DiskId, round: u64) -> bool {
         self.confirmed.get(&disk).is_some_and(|echoed| *echoed >= Round { term: self.term(), number: round })
     }

@@ -1,26 +1,30 @@
 //! Serves the reads of this node's callers.
 //!
 //! A linearizable [`read`] is [`unconfirmed`] until the leader has named the index that it must see
-//! (ReadIndex). Every read then waits in a [`queue`] until this node has applied its index.
+//! (ReadIndex), for which it needs [`rounds`]. Every read then waits in a [`queue`] until this node has
+//! applied its index.
 //!
 //! The closures run in short slices, so that Raft gets its turns however many there are. An overload refuses
 //! only the reads that wait for a slice, because the others cost nothing while they wait.
 
 mod queue;
 pub(crate) mod read;
+mod rounds;
 mod unconfirmed;
 
 use super::Server;
 use super::context::Cx;
 use super::slices::Slices;
 use crate::error::StoreError;
-use crate::raft::message::{ClientRequest, ClientResponse};
+use crate::raft::message::{ClientRequest, ClientResponse, Revision, WitnessedRead};
 use crate::support::inbox::{Arrivals, Queued};
 use crate::support::overload::{Excess, Priority, report_refusals};
 use devts::__private::Overload;
+use devts::NodeId;
 use devts::errors::RequestError;
 use queue::Queue;
 use read::{Freshness, Read};
+use rounds::{Requester, Rounds};
 use std::fmt;
 use std::time::Duration;
 use unconfirmed::{IndexRequest, Leader, Unconfirmed};
@@ -34,8 +38,7 @@ const MIN_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(super) struct Reads {
     unconfirmed: Unconfirmed,
-    /// Whether a turn is scheduled for the next request of a read index.
-    is_request_scheduled: bool,
+    rounds: Rounds,
     /// The monotonic reads that wait while the store is superseded. A follower that only lags recovers.
     suspended: Vec<Read>,
     urgent: Queue,
@@ -134,28 +137,35 @@ impl Server {
         }
     }
 
-    fn request_read_index(&mut self, cx: &Cx) {
+    fn request_read_index(&mut self, cx: &mut Cx) {
         let leader = self.leader(cx.id()).map(|node| Leader { node, term: self.term() });
-        let reads = &mut self.common.reads;
-        reads.unconfirmed.set_leader(leader);
-        let Some((leader, due)) = leader.zip(reads.unconfirmed.next_request_at()) else { return };
-        let now = cx.now();
-        if now >= due {
-            let request = reads.unconfirmed.begin_request(now);
-            let timeout = request.timeout.max(MIN_TIMEOUT);
-            let node = cx.handle();
-            let response =
-                async move { node.request(leader.node, ClientRequest::Read).timeout(timeout).await };
-            cx.then(response, |server, cx, response| {
-                server.common.reads.on_response(request, read_index(response), cx.now());
-                server.serve_reads(cx);
-            });
-        } else if !std::mem::replace(&mut reads.is_request_scheduled, true) {
-            cx.then(cx.sleep(due - now), |server, cx, ()| {
-                server.common.reads.is_request_scheduled = false;
-                server.serve_reads(cx);
-            });
+        let unconfirmed = &mut self.common.reads.unconfirmed;
+        unconfirmed.set_leader(leader);
+        let Some(leader) = leader.filter(|_| unconfirmed.is_request_due(cx)) else { return };
+        let request = unconfirmed.begin_request(cx.now());
+        if leader.node == cx.id() {
+            self.begin_round(Requester::ThisNode(request), cx);
+        } else {
+            self.ask_leader(leader.node, request, cx);
         }
+    }
+
+    fn ask_leader(&self, leader: NodeId, request: IndexRequest, cx: &Cx) {
+        let is_supported = self.phase.known().members.supports(leader, Revision::OVERLAPPING);
+        let member = self.phase.member().filter(|member| is_supported && member.may_witness(cx));
+        let witness = member.and_then(|member| member.replica.witness());
+        let timeout = request.timeout.max(MIN_TIMEOUT);
+        let node = cx.handle();
+        let response = async move {
+            match witness {
+                Some(follower) => node.request(leader, WitnessedRead { follower }).timeout(timeout).await,
+                None => node.request(leader, ClientRequest::Read).timeout(timeout).await,
+            }
+        };
+        cx.then(response, |server, cx, response| {
+            server.common.reads.on_response(request, read_index(response), cx.now());
+            server.serve_reads(cx);
+        });
     }
 
     fn run_slice(&mut self, cx: &Cx) {
@@ -182,6 +192,7 @@ impl Server {
     pub(super) fn review_reads(&mut self, cx: &Cx) {
         let now = cx.now();
         self.common.reads.unconfirmed.tick(now);
+        self.common.reads.rounds.tick();
         for read in std::mem::take(&mut self.common.reads.suspended) {
             read.unless_expired(&StoreError::NoMajority, now)
                 .into_iter()

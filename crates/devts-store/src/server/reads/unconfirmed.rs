@@ -5,15 +5,14 @@
 
 use super::read::Read;
 use crate::error::StoreError;
+use crate::server::context::Cx;
+use crate::server::overlap::Overlap;
 use devts::NodeId;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Requests overlap on a slow link, where waiting for the previous one would double the latency. About this
-/// many are sent per round trip, but at least [`MIN_GAP`] apart.
-const PER_ROUND_TRIP: u32 = 16;
-const MIN_GAP: Duration = Duration::from_millis(1);
+/// Requests [overlap](Overlap) on a slow link, up to this number.
 const MAX_IN_FLIGHT: usize = 24;
 
 /// A deposed leader may never respond, so its requests are sent again to the next one.
@@ -49,8 +48,7 @@ struct Requests {
     in_flight: Arc<()>,
     /// The number of the last read that has a request.
     last_read: u64,
-    sent_at: Duration,
-    round_trip: Duration,
+    overlap: Overlap,
     /// Why the last request has failed.
     error: Option<StoreError>,
     /// Set from a failure until the next tick.
@@ -73,20 +71,22 @@ impl Unconfirmed {
         }
     }
 
-    /// Returns when the next request is due, or `None` if that takes another read, a response or a tick.
-    pub(super) fn next_request_at(&self) -> Option<Duration> {
-        let requests = &self.requests;
-        self.reads.back().filter(|(number, _)| *number > requests.last_read && !requests.is_paused)?;
+    /// Returns whether a request is due. If not, that takes a read, a response, a tick or a scheduled turn.
+    pub(super) fn is_request_due(&mut self, cx: &Cx) -> bool {
+        let requests = &mut self.requests;
+        if requests.is_paused || self.reads.back().is_none_or(|(number, _)| *number <= requests.last_read) {
+            return false;
+        }
         match Arc::strong_count(&requests.in_flight) - 1 {
-            0 => Some(Duration::ZERO),
-            MAX_IN_FLIGHT.. => None,
-            _ => Some(requests.sent_at + MIN_GAP.max(requests.round_trip / PER_ROUND_TRIP)),
+            0 => true,
+            MAX_IN_FLIGHT.. => false,
+            _ => requests.overlap.may_start(cx),
         }
     }
 
     pub(super) fn begin_request(&mut self, now: Duration) -> IndexRequest {
         self.requests.last_read = self.last_number;
-        self.requests.sent_at = now;
+        self.requests.overlap.on_started(now);
         let timeout = self.reads.back().map_or(Duration::ZERO, |(_, read)| read.timeout);
         IndexRequest {
             last_read: self.last_number,
@@ -98,7 +98,7 @@ impl Unconfirmed {
 
     /// Removes the reads that the response to this request is valid for.
     pub(super) fn confirm(&mut self, request: IndexRequest, now: Duration) -> impl Iterator<Item = Read> {
-        self.requests.round_trip = now - request.sent_at;
+        self.requests.overlap.on_completed(now - request.sent_at);
         self.requests.error = None;
         let count = self.reads.partition_point(|(number, _)| *number <= request.last_read);
         self.reads.drain(..count).map(|(_, read)| read)

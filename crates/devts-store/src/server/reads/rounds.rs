@@ -1,0 +1,157 @@
+//! The leader's part of a read: it names a read index once a quorum has confirmed that it still leads.
+
+use super::Reads;
+use super::unconfirmed::IndexRequest;
+use crate::error::StoreError;
+use crate::raft::message::{ClientResponse, Echo, Ping, Refusal, Revision, Witness};
+use crate::raft::replica::Replica;
+use crate::server::Server;
+use crate::server::context::Cx;
+use crate::server::member::Member;
+use devts::handlers::Reply;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// Who has requested a read index.
+pub(super) enum Requester {
+    ThisNode(IndexRequest),
+    Peer(Reply<ClientResponse>),
+}
+
+struct Waiter {
+    term: u64,
+    round: u64,
+    index: u64,
+    requester: Requester,
+}
+
+#[derive(Default)]
+pub(super) struct Rounds {
+    /// In the order of their rounds. Each node limits its own requests.
+    waiters: VecDeque<Waiter>,
+    /// The last round that a quorum has confirmed, and when it did.
+    confirmed: u64,
+    confirmed_at: Duration,
+}
+
+impl Rounds {
+    /// Drops the requests that have timed out.
+    pub(super) fn tick(&mut self) {
+        self.waiters.retain(|waiter| match &waiter.requester {
+            Requester::ThisNode(_) => true,
+            Requester::Peer(reply) => reply.is_awaited(),
+        });
+    }
+}
+
+impl Reads {
+    /// Returns when a quorum last confirmed that this node is the leader.
+    pub(in crate::server) fn confirmed_at(&self) -> Duration {
+        self.rounds.confirmed_at
+    }
+
+    /// Responds to the requests whose round is confirmed, and refuses those from a term in which this node no
+    /// longer leads.
+    pub(in crate::server) fn complete_rounds(&mut self, replica: &Replica, cx: &Cx) {
+        let confirmed = replica.confirmed_round();
+        if std::mem::replace(&mut self.rounds.confirmed, confirmed) != confirmed {
+            self.rounds.confirmed_at = cx.now();
+        }
+        while let Some(waiter) = self.rounds.waiters.front() {
+            let still_leads = replica.is_leader() && waiter.term == replica.term();
+            if still_leads && waiter.round > confirmed {
+                break;
+            }
+            let Some(Waiter { index, requester, .. }) = self.rounds.waiters.pop_front() else { break };
+            self.respond(requester, still_leads.then_some(index), cx);
+        }
+    }
+
+    /// Refuses the requests that a replica which was closed can no longer confirm.
+    pub(in crate::server) fn abandon_rounds(&mut self, cx: &Cx) {
+        for waiter in std::mem::take(&mut self.rounds.waiters) {
+            self.respond(waiter.requester, None, cx);
+        }
+    }
+
+    /// `index` is `None` if this node does not lead.
+    fn respond(&mut self, requester: Requester, index: Option<u64>, cx: &Cx) {
+        match requester {
+            Requester::ThisNode(request) => {
+                self.on_response(request, index.ok_or(StoreError::NoMajority), cx.now());
+            }
+            Requester::Peer(reply) => {
+                reply.send(index.map_or(ClientResponse::Refused(Refusal::NotLeader), ClientResponse::Read));
+            }
+        }
+    }
+}
+
+impl Server {
+    /// Handles the request of a peer for a read index.
+    pub(crate) fn on_read_request(
+        &mut self,
+        follower: Option<Witness>,
+        reply: Reply<ClientResponse>,
+        cx: &mut Cx,
+    ) {
+        let Some(member) = self.phase.member_mut().filter(|member| member.serves_as_leader()) else {
+            return reply.send(ClientResponse::Refused(Refusal::NotLeader));
+        };
+        member.replica.broadcast_commit(); // the peer has to apply the index
+        // A silent leader could not send that commit index.
+        if follower.is_some_and(|follower| member.replica.is_confirmed_by(follower)) && !member.is_silent(cx)
+        {
+            member.send_packets(cx);
+            reply.send(ClientResponse::Read(member.replica.read_index()));
+        } else {
+            self.begin_round(Requester::Peer(reply), cx);
+        }
+    }
+
+    pub(super) fn begin_round(&mut self, requester: Requester, cx: &mut Cx) {
+        let reads = &mut self.common.reads;
+        let Some(member) = self.phase.member_mut().filter(|member| member.serves_as_leader()) else {
+            return reads.respond(requester, None, cx);
+        };
+        let round = member.ping_voters(cx).unwrap_or_else(|| member.replica.begin_round());
+        member.send_packets(cx);
+        let replica = &member.replica;
+        let waiter = Waiter { term: replica.term(), round, index: replica.read_index(), requester };
+        reads.rounds.waiters.push_back(waiter);
+        reads.complete_rounds(replica, cx); // a single voter needs no echo
+    }
+
+    pub(crate) fn on_ping(&mut self, ping: Ping, cx: &mut Cx) {
+        let member = self.phase.member().filter(|member| member.may_witness(cx));
+        if let Some(echo) = member.and_then(|member| member.replica.echo(ping)) {
+            _ = cx.send(cx.from(), echo);
+        }
+    }
+
+    pub(crate) fn on_echo(&mut self, echo: Echo, cx: &mut Cx) {
+        let Some(member) = self.phase.member_mut() else { return };
+        member.replica.on_echo(echo);
+        self.common.reads.complete_rounds(&member.replica, cx);
+        self.serve_reads(cx);
+    }
+}
+
+impl Member {
+    /// A node that abstains may have forgotten a later term.
+    pub(super) fn may_witness(&self, cx: &Cx) -> bool {
+        !self.known.rollback.is_abstaining() && !self.is_silent(cx)
+    }
+
+    /// Starts a round and returns its number, or returns `None` if that takes a heartbeat.
+    fn ping_voters(&mut self, cx: &mut Cx) -> Option<u64> {
+        let members = &self.known.members;
+        let voters = Vec::from_iter(self.replica.other_voters().filter_map(|disk| members.node(disk)));
+        if self.is_silent(cx) || !voters.iter().all(|node| members.supports(*node, Revision::OVERLAPPING)) {
+            return None;
+        }
+        let ping = self.replica.ping()?;
+        voters.into_iter().for_each(|node| _ = cx.send(node, ping));
+        Some(ping.round)
+    }
+}
