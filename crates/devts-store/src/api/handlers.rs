@@ -83,6 +83,7 @@ fn calls_of_replicas(table: &mut Table) {
         false => reply.send(ClientResponse::Refused(Refusal::NotLeader)),
     });
     table.on(Server::on_commands);
+    table.on(Server::on_next_commands);
     table.on(|server, ProposalPosition { id, at }, _| {
         let applied = server.applied();
         if let Some(writers) = server.writers() {

@@ -6,6 +6,7 @@ use super::host::Host;
 use super::latencies::Latencies;
 use super::leader_feed::LeaderFeed;
 use super::notes::NoteWriter;
+use super::overlap::Overlap;
 use super::pieces::Resumptions;
 use super::readiness::Readiness;
 use super::reads::Reads;
@@ -59,6 +60,8 @@ pub(super) struct Common {
     /// Judges the waiting commands.
     pub(super) overload: Overload,
     pub(super) reads: Reads,
+    /// When a follower sends a batch of commands before the response to the previous one.
+    pub(super) forwarding: Overlap,
     pub(super) watchers: Watchers,
     pub(super) leader_feed: LeaderFeed,
     /// The leases that this node holds or is acquiring.
@@ -98,6 +101,7 @@ impl Common {
             host: Host::in_memory(machine_type),
             overload: Overload::default(),
             reads: Reads::default(),
+            forwarding: Overlap::default(),
             watchers: Watchers::default(),
             leader_feed: LeaderFeed::default(),
             ownerships: Vec::new(),

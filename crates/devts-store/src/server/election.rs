@@ -59,6 +59,7 @@ impl Member {
 
     /// Brings the next election forward if the node that has left or failed was the leader.
     pub(super) fn on_peer_gone(&mut self, node: NodeId, common: &Common, cx: &Cx) {
+        self.last_forwarded.remove(&node);
         if self.leader(cx.id()) == Some(node) {
             self.leader_contact = None; // the next process with that disk does not lead
             self.campaign_without(node, Duration::ZERO, common, cx);

@@ -29,6 +29,8 @@ use crate::storage::progress::Remembered;
 use crate::storage::retained::RetainedLog;
 use crate::support::busy::Busy;
 use crate::waiters::writers::Writers;
+use devts::NodeId;
+use devts_proto::sorted::SortedMap;
 
 /// All of this except `known` is dropped when the journal is closed.
 #[derive(Debug)]
@@ -65,6 +67,8 @@ pub(super) struct Member {
     pub(super) transfers: Transfers,
     pub(super) reconfiguration: Reconfiguration,
     pub(super) writers: Writers,
+    /// The term and the id of the last command of each peer, if its whole batch was appended.
+    pub(super) last_forwarded: SortedMap<NodeId, (u64, u64)>,
     pub(super) announcement: Announcement,
     pub(super) ticker: Ticker,
     pub(super) judge: Judge,
@@ -118,6 +122,7 @@ impl Member {
             transfers: Transfers::default(),
             reconfiguration: Reconfiguration::default(),
             writers: Writers::default(),
+            last_forwarded: SortedMap::new(),
             announcement: Announcement::default(),
             ticker: Ticker::default(),
             judge: Judge::default(),

@@ -127,7 +127,11 @@ impl Callers {
     pub(crate) fn sendable(&self, term: u64) -> Sendable {
         match self.sent.sendable(term) {
             _ if self.is_paused => Sendable::Nothing,
-            Sendable::Commands if !self.has_waiting() || self.is_window_full() => Sendable::Nothing,
+            // Large batches would only queue up on the link, ahead of acknowledgements and reads.
+            Sendable::NextCommands if self.sent.bytes() >= BATCH_BYTES => Sendable::Nothing,
+            Sendable::Commands | Sendable::NextCommands if !self.has_waiting() || self.is_window_full() => {
+                Sendable::Nothing
+            }
             sendable => sendable,
         }
     }
@@ -228,9 +232,12 @@ impl Callers {
         last: Option<u64>,
     ) {
         let Some(calls) = self.sent.on_response(batch, appended, last) else { return };
+        self.is_paused |= last.is_none() || refused.is_some();
+        // Commands that return without a reason have followed a refused batch, whose reason still holds.
+        if refused.is_some() || calls.is_empty() {
+            self.refused = refused;
+        }
         self.requeue(calls);
-        self.is_paused = last.is_none() || refused.is_some();
-        self.refused = refused;
     }
 
     /// Handles a batch whose response was lost. Any of its commands may have been appended.

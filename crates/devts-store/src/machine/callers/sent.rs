@@ -6,11 +6,13 @@
 //!
 //! * A command is valid only in the term for which it was sent. So it cannot follow an entry of a later term.
 //! * Calls between two nodes are delivered in order. So if the command is in the leader's log at all, it is
-//!   at or before the last index that the leader reports for the same batch or any later one.
+//!   at or before the last index that the leader reports for the same batch, or for one that was sent after
+//!   that request had ended.
 //!
-//! A further batch is sent only while the leader of its term is known to have appended all earlier commands.
-//! The applied commands are then a prefix of the sent ones, and the rest can be resent in order. A call that
-//! times out no longer holds back later ones: by the same invariants, its command precedes them or is lost.
+//! A further batch is appended only if the leader of its term has appended all earlier commands. Either this
+//! node knows that, or the batch names the command that it must follow. The applied commands are then a prefix
+//! of the sent ones, and the rest can be resent in order. A call that times out no longer holds back later
+//! ones: by the same invariants, its command precedes them or is lost.
 
 use super::call::Call;
 use super::window::Load;
@@ -19,6 +21,9 @@ use std::collections::VecDeque;
 use std::hash::{BuildHasherDefault, Hasher};
 use std::ops::Range;
 use std::time::Duration;
+
+/// The maximum number of batches that wait for their response.
+const MAX_IN_FLIGHT: usize = 24;
 
 pub(super) struct SentCommand {
     pub(super) call: Call,
@@ -32,11 +37,11 @@ pub(super) struct SentCommand {
 
 /// A batch that is in flight to a leader.
 pub(crate) struct Batch {
-    /// Identifies the batch, so that a late response to an earlier one is ignored.
-    serial: u64,
+    /// The id of the command that this batch must follow, if the leader may not have appended that.
+    pub(crate) after: Option<u64>,
+    /// See [`Sent::series`].
+    series: u64,
     slots: Range<u64>,
-    /// The last possible position of the earlier commands. It applies again if this batch is refused.
-    previous_bound: Position,
 }
 
 /// What is known about the commands in the leader's log.
@@ -56,6 +61,8 @@ pub(crate) enum Sendable {
     Nothing,
     EmptyBatch,
     Commands,
+    /// Commands that follow a batch which is still in flight.
+    NextCommands,
 }
 
 #[derive(Default)]
@@ -67,12 +74,15 @@ pub(super) struct Sent {
     next_slot: u64,
     bytes: usize,
     term: u64,
-    /// The last log position that any of the commands can have.
+    /// The last log position that a command can have, unless its batch is in flight.
     bound: Position,
     knowledge: Knowledge,
-    /// The serial number of the last batch.
-    serial: u64,
-    awaits_response: bool,
+    /// Changes with `term`, so that a late response of an earlier leader is ignored.
+    series: u64,
+    /// The number of batches of this series that wait for their response. Those can arrive in any order.
+    in_flight: usize,
+    /// The id of the last command that was sent. `None` after a refusal or a loss, which no batch may overlap.
+    last_id: Option<u64>,
 }
 
 /// Ids are random numbers that this node has drawn, so each can be its own hash.
@@ -108,8 +118,11 @@ impl Sent {
     }
 
     pub(super) fn sendable(&self, term: u64) -> Sendable {
+        if term == self.term && self.in_flight > 0 {
+            let may_follow = self.last_id.is_some() && self.in_flight < MAX_IN_FLIGHT;
+            return if may_follow { Sendable::NextCommands } else { Sendable::Nothing };
+        }
         match self.knowledge {
-            _ if term == self.term && self.awaits_response => Sendable::Nothing,
             _ if self.is_empty() => Sendable::Commands,
             _ if term != self.term => Sendable::Nothing,
             Knowledge::Appended => Sendable::Commands,
@@ -122,46 +135,57 @@ impl Sent {
     pub(super) fn begin_batch(&mut self, term: u64, calls: Vec<Call>, load: Load, now: Duration) -> Batch {
         if self.is_empty() {
             self.knowledge = Knowledge::Appended;
+            self.bound = Position::default();
         }
+        if std::mem::replace(&mut self.term, term) != term {
+            self.series += 1;
+            self.in_flight = 0;
+        }
+        let after = self.last_id.filter(|_| self.in_flight > 0);
+        self.last_id = calls.last().map(|call| call.id);
+        self.in_flight += 1;
         let slots = self.next_slot..self.next_slot + calls.len() as u64;
         self.next_slot = slots.end;
         self.ids.extend(calls.iter().map(|call| call.id));
         self.bytes += calls.iter().map(|call| call.request.command.len()).sum::<usize>();
         let command = |(call, slot)| SentCommand { call, sent_at: now, load, slot, may_be_skipped: false };
         self.commands.extend(calls.into_iter().zip(slots.clone()).map(command));
-        self.term = term;
-        self.serial += 1;
-        self.awaits_response = true;
-        Batch { serial: self.serial, slots, previous_bound: std::mem::replace(&mut self.bound, end_of(term)) }
+        Batch { after, series: self.series, slots }
     }
 
     /// Handles the response to a batch, of whose commands at most the first `appended` are in the log. `last`
     /// is the receiver's last log index, if it is the leader of the batch's term.
     ///
-    /// Returns the calls that were refused, or `None` if a later batch has been sent since.
+    /// Returns the calls that were refused, or `None` if a batch has been sent for another term since.
     pub(super) fn on_response(
         &mut self,
         batch: Batch,
         appended: usize,
         last: Option<u64>,
     ) -> Option<Vec<Call>> {
-        if batch.serial != self.serial {
+        if batch.series != self.series {
             return None;
         }
-        self.awaits_response = false;
+        self.in_flight -= 1;
         let first_refused = batch.slots.start.saturating_add(appended as u64).min(batch.slots.end);
-        match last {
-            Some(index) => {
-                self.bound = Position { term: self.term, index };
-                if self.knowledge == Knowledge::Unanswered {
-                    self.knowledge = Knowledge::Bounded;
-                }
+        match last.map(|index| Position { term: self.term, index }) {
+            Some(last) if batch.slots.is_empty() => {
+                self.bound = last;
+                self.knowledge = Knowledge::Bounded;
             }
-            None if first_refused == batch.slots.start => self.bound = batch.previous_bound,
-            None => self.knowledge = Knowledge::Unanswered,
+            Some(last) => self.bound = self.bound.max(last),
+            None if first_refused == batch.slots.start => {}
+            None => {
+                self.bound = end_of(self.term);
+                self.knowledge = Knowledge::Unanswered;
+            }
         }
-        let refused =
-            self.commands.split_off(self.commands.partition_point(|command| command.slot < first_refused));
+        if last.is_none() || first_refused < batch.slots.end {
+            self.last_id = None;
+        }
+        let place_of = |slot| self.commands.partition_point(|command| command.slot < slot);
+        let refused = place_of(first_refused)..place_of(batch.slots.end);
+        let refused = Vec::from_iter(self.commands.drain(refused));
         Some(refused.into_iter().map(|command| self.forget(command).call).collect())
     }
 
@@ -175,7 +199,7 @@ impl Sent {
 
     /// Returns whether none of the commands can appear after this position.
     pub(super) fn is_passed_by(&self, applied: Position) -> bool {
-        self.bound <= applied
+        applied >= if self.in_flight > 0 { end_of(self.term) } else { self.bound }
     }
 
     /// Removes the calls for which `has_ended` returns true.

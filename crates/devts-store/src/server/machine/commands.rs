@@ -5,7 +5,7 @@ use crate::machine::callers::Callers;
 use crate::machine::callers::call::Call;
 use crate::machine::callers::sent::{Batch, Sendable};
 use crate::machine::envelope::{self, Envelope};
-use crate::raft::message::Refusal;
+use crate::raft::message::{Refusal, Revision};
 use crate::raft::timer::extra_time;
 use crate::server::Server;
 use crate::server::common::Common;
@@ -13,9 +13,9 @@ use crate::server::context::Cx;
 use crate::server::member::Member;
 use crate::storage::proposal::{Command, Proposal};
 use bytes::{Bytes, BytesMut};
-use devts::Event;
 use devts::errors::RequestError;
 use devts::toolkit::yield_once;
+use devts::{Event, NodeId};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -30,13 +30,22 @@ pub(crate) struct CommandBatch {
     pub(crate) values: Vec<Bytes>,
 }
 
+/// A batch that was sent before the response to the previous one. The leader appends it only if the last
+/// command that it has appended for the sender in this term has the id `after`.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.next-commands", reply = BatchResponse, background)]
+pub(crate) struct NextBatch {
+    after: u64,
+    batch: CommandBatch,
+}
+
 /// The leader's immediate response to a batch. It does not wait for the commit, because the sender learns the
 /// outcome by applying the log.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct BatchResponse {
     /// How many commands from the start of the batch were appended.
     pub(super) count: usize,
-    /// Why the remaining commands were refused.
+    /// Why the remaining commands were refused. A [`NextBatch`] that cannot follow needs no reason.
     refused: Option<Refusal>,
     /// The receiver's last log index, if it is the leader of the batch's term.
     last: Option<u64>,
@@ -58,18 +67,45 @@ impl Server {
         let sender = self.phase.known().members.disk(cx.from());
         let response = match self.phase.member_mut() {
             Some(member) if !sender.is_some_and(|disk| member.replica.is_far_behind(disk)) => {
-                let response = member.append_commands(commands.term, commands.values, &self.common);
-                response.last.inspect(|last| member.announcement.on_forwarded(*last));
-                response
+                member.append_forwarded(commands, &self.common, cx)
             }
             _ => BatchResponse::refused(Refusal::NotLeader),
         };
         self.advance(cx);
         response
     }
+
+    pub(crate) fn on_next_commands(
+        &mut self,
+        NextBatch { after, mut batch }: NextBatch,
+        cx: &mut Cx,
+    ) -> BatchResponse {
+        let last = self.phase.member().and_then(|member| member.last_forwarded.get(&cx.from()));
+        if last != Some(&(batch.term, after)) {
+            batch.values.clear();
+        }
+        self.on_commands(batch, cx)
+    }
 }
 
 impl Member {
+    fn append_forwarded(
+        &mut self,
+        CommandBatch { term, values }: CommandBatch,
+        common: &Common,
+        cx: &Cx,
+    ) -> BatchResponse {
+        let count = values.len();
+        let last_id = values.last().and_then(|payload| Some(Envelope::decode(payload)?.id));
+        let response = self.append_commands(term, values, common);
+        response.last.inspect(|last| self.announcement.on_forwarded(*last));
+        match last_id.filter(|_| response.count == count) {
+            Some(id) => self.last_forwarded.insert(cx.from(), (term, id)),
+            None => self.last_forwarded.remove(&cx.from()),
+        };
+        response
+    }
+
     /// Appends commands to the log. If the term has changed, they are appended but have no effect (see
     /// [`Command::term`]).
     pub(super) fn append_commands(
@@ -104,15 +140,14 @@ impl Member {
         BatchResponse { count, refused, last: is_leader.then_some(last.index) }
     }
 
-    /// Sends the commands of local callers to the leader, as far as they are admitted and no batch is in
-    /// flight.
+    /// Sends the commands of local callers to the leader, as far as they are admitted and a batch is due.
     pub(in crate::server) fn send_commands(&mut self, common: &mut Common, cx: &mut Cx) {
         if common.machine.callers.is_idle() {
             return;
         }
         let term = self.replica.term();
         while let Some(leader) = self.leader(cx.id())
-            && let Some(calls) = self.next_calls(common, cx)
+            && let Some(calls) = self.next_calls(leader, common, cx)
         {
             let now = cx.now();
             let values = seal(&calls, common.clocks.time(cx.wall(), now, common.machine.time()));
@@ -120,30 +155,26 @@ impl Member {
             if leader == cx.id() {
                 let response = self.append_commands(term, values, common);
                 on_batch_response(&mut common.machine.callers, batch, Ok(response));
-                continue;
+            } else {
+                common.forwarding.on_started(now);
+                forward(leader, CommandBatch { term, values }, batch, cx);
             }
-            let node = cx.handle();
-            let timeout = TIMEOUT + values.iter().map(|value| extra_time(value.len())).sum::<Duration>();
-            let commands = CommandBatch { term, values };
-            let response = async move { node.request(leader, commands).timeout(timeout).await };
-            // The callers outlast this member, and send no further batch of this term without the response.
-            cx.then(response, |server, cx, response| {
-                on_batch_response(&mut server.common.machine.callers, batch, response);
-                server.advance(cx);
-            });
         }
     }
 
     /// Returns the calls of the next batch, or `None` if no batch is due.
-    fn next_calls(&mut self, common: &mut Common, cx: &mut Cx) -> Option<Vec<Call>> {
+    fn next_calls(&mut self, leader: NodeId, common: &mut Common, cx: &mut Cx) -> Option<Vec<Call>> {
         let callers = &common.machine.callers;
-        match callers.sendable(self.replica.term()) {
-            Sendable::Nothing => None,
-            Sendable::EmptyBatch => Some(Vec::new()),
-            Sendable::Commands if callers.is_gathering() => None,
-            Sendable::Commands if self.replica.is_leader() && !self.may_replicate(cx) => None,
-            Sendable::Commands => Some(self.admit_calls(common, cx)).filter(|calls| !calls.is_empty()),
-        }
+        let is_due = match callers.sendable(self.replica.term()) {
+            Sendable::Nothing => false,
+            Sendable::EmptyBatch => return Some(Vec::new()),
+            _ if callers.is_gathering() => false,
+            Sendable::Commands => !self.replica.is_leader() || self.may_replicate(cx),
+            Sendable::NextCommands => {
+                self.known.members.supports(leader, Revision::OVERLAPPING) && common.forwarding.may_start(cx)
+            }
+        };
+        is_due.then(|| self.admit_calls(common, cx)).filter(|calls| !calls.is_empty())
     }
 
     /// Schedules another turn if the entries that this turn has applied allow a further batch. The callers
@@ -159,6 +190,25 @@ impl Member {
             });
         }
     }
+}
+
+fn forward(leader: NodeId, commands: CommandBatch, batch: Batch, cx: &Cx) {
+    let node = cx.handle();
+    let timeout = TIMEOUT + commands.values.iter().map(|value| extra_time(value.len())).sum::<Duration>();
+    let sent_at = cx.now();
+    let after = batch.after;
+    let response = async move {
+        match after {
+            Some(after) => node.request(leader, NextBatch { after, batch: commands }).timeout(timeout).await,
+            None => node.request(leader, commands).timeout(timeout).await,
+        }
+    };
+    // The callers outlast the member, and need the response to each batch.
+    cx.then(response, move |server, cx, response| {
+        server.common.forwarding.on_completed(cx.now() - sent_at);
+        on_batch_response(&mut server.common.machine.callers, batch, response);
+        server.advance(cx);
+    });
 }
 
 /// A tick does not count, because timers also remove data.
