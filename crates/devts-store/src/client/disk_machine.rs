@@ -4,6 +4,7 @@ use super::Client;
 use crate::error::StoreError;
 use crate::server::Server;
 use crate::server::context::Cx;
+use crate::server::disk_machine::applying::Reached;
 use crate::server::reads::read::Freshness;
 use futures_util::future::BoxFuture;
 
@@ -16,11 +17,10 @@ impl Client {
                 let last = server.map_at(0).map_or(0, |map| map.machine.last());
                 server.wait_for_command(last)
             };
-            let mut applied = self.read_replica(Freshness::Linearizable, wait_for_last_command).await?;
-            if let Some(outcome) = applied.try_recv().map_err(|_| StoreError::Stopped)? {
-                return outcome.map(drop);
-            }
-            self.node.with(Server::advance).await?; // a follower may be gathering the commands
+            let applied = match self.read_replica(Freshness::Linearizable, wait_for_last_command).await? {
+                Reached::Now(outcome) => return outcome.map(drop),
+                Reached::Later(applied) => applied,
+            };
             match self.node.with_timeout(self.time_until(deadline), applied).await {
                 Ok(applied) => applied.unwrap_or(Err(StoreError::Stopped)).map(drop),
                 Err(_) => Err(self.node.with(|server, _| server.machine_timeout()).await?),
@@ -35,7 +35,10 @@ impl Client {
                 server.advance(cx); // a follower may be gathering the commands
                 applied
             };
-            self.node.with(wait).await?.await.unwrap_or(Err(StoreError::Stopped))
+            match self.node.with(wait).await? {
+                Reached::Now(outcome) => outcome,
+                Reached::Later(applied) => applied.await.unwrap_or(Err(StoreError::Stopped)),
+            }
         })
     }
 }

@@ -5,11 +5,12 @@ use crate::error::StoreError;
 use crate::machine::callers::inbox::{Outcome, Request};
 use crate::machine::erased::AnyMachine;
 use crate::machine::observers::{Observer, Scope};
+use crate::machine::running::read_state;
 use crate::server::Server;
 use crate::server::reads::read::Freshness::{Any, Linearizable, Monotonic};
 use crate::support::logging::warn_throttled;
 use bytes::Bytes;
-use devts::__private::ErasedFuture;
+use devts::__private::{ErasedFuture, as_turn};
 use devts::Feed;
 use devts::toolkit::FeedSender;
 use futures_channel::oneshot;
@@ -130,6 +131,11 @@ impl Client {
         T: Send + 'static,
         F: FnOnce(&dyn AnyMachine) -> T + Send + 'static,
     {
+        self.node.check_can_wait()?;
+        if let Some(state) = self.lent_state.try_borrow(self.node.now()) {
+            // The node may wait for this closure, so the closure must not wait for the node.
+            return as_turn(&self.node, || read_state(state.get(), read));
+        }
         self.read_replica(Monotonic, |server| server.machine().read(read)).await?
     }
 

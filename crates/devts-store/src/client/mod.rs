@@ -11,6 +11,7 @@ mod writes;
 
 use crate::error::StoreError;
 use crate::machine::callers::inbox::Request;
+use crate::machine::loan::LoanSlot;
 use crate::server::Server;
 use crate::server::context::Handle;
 use crate::server::reads::read::Freshness::Linearizable;
@@ -42,6 +43,7 @@ pub(crate) struct Client {
     node: Handle,
     commands: Arc<Inbox<Request>>,
     reads: Arc<Inbox<Read>>,
+    lent_state: Arc<LoanSlot>,
     /// The timeout of a call.
     call_timeout: Duration,
     priority: Priority,
@@ -52,6 +54,7 @@ impl Client {
         Client {
             commands: extension(&node),
             reads: extension(&node),
+            lent_state: extension(&node),
             node,
             call_timeout: TIMEOUT,
             priority: Priority::Ordinary,

@@ -14,6 +14,7 @@ pub(crate) mod fields;
 mod filter;
 pub(crate) mod format;
 mod head;
+pub(crate) mod loan;
 pub(crate) mod observers;
 pub(crate) mod replay;
 pub(crate) mod running;

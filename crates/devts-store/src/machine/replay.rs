@@ -9,6 +9,7 @@ use super::fields::{FieldSet, FieldUsage};
 use super::filter::Field;
 use super::format::{catch, guard, panicked};
 use super::head;
+use super::loan::LendableState;
 use super::state_writer::{encoded_len, write_state};
 use super::timers::{PendingTimers, Refusals};
 use crate::compat::head::BaseContents;
@@ -24,7 +25,7 @@ use std::time::Duration;
 /// A decoded state machine.
 pub(crate) struct DecodedMachine {
     machine_type: MachineType,
-    pub(crate) state: Box<dyn AnyMachine>,
+    pub(crate) state: LendableState,
     pub(crate) timers: PendingTimers,
     /// The time of the last command.
     pub(crate) time: Duration,
@@ -93,7 +94,7 @@ impl DecodedMachine {
         let timers = PendingTimers::default();
         DecodedMachine {
             machine_type,
-            state: (machine_type.default)(),
+            state: LendableState::new((machine_type.default)()),
             timers,
             time: Duration::ZERO,
             last_skipped: 0,
@@ -222,6 +223,7 @@ impl DecodedMachine {
             }
             None => decode_with_fields(machine_type, &bytes, false)?,
         };
+        let state = LendableState::new(state);
         Ok((DecodedMachine { machine_type, state, timers, time, last_skipped: 0 }, in_use))
     }
 

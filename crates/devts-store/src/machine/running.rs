@@ -21,6 +21,7 @@ use crate::support::hash::hash_bytes;
 use crate::support::logging::warn_throttled;
 use crate::triage::Triage;
 use devts::Cluster;
+use devts::toolkit::extension;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,6 +69,14 @@ impl fmt::Debug for RunningMachine {
     }
 }
 
+/// Runs a closure that only reads the state. It cannot have changed anything, so a panic fails only its call.
+pub(crate) fn read_state<T>(
+    state: &dyn AnyMachine,
+    read: impl FnOnce(&dyn AnyMachine) -> T,
+) -> Result<T, StoreError> {
+    catch(|| read(state)).map_err(|message| StoreError::Panicked { message })
+}
+
 impl RunningMachine {
     pub(crate) fn new(machine_type: MachineType, scratch: Scratch, triage: Triage) -> RunningMachine {
         RunningMachine {
@@ -94,10 +103,16 @@ impl RunningMachine {
         &*self.running.state
     }
 
-    /// Runs a closure that only reads the state. It cannot have changed anything, so a panic fails only its
-    /// call.
+    /// See [`read_state`].
     pub(crate) fn read<T>(&self, read: impl FnOnce(&dyn AnyMachine) -> T) -> Result<T, StoreError> {
-        catch(|| read(self.state())).map_err(|message| StoreError::Panicked { message })
+        read_state(self.state(), read)
+    }
+
+    /// [Lends](super::loan) the state at index `applied` to local readers, unless they have seen a later one.
+    pub(crate) fn lend(&mut self, applied: u64, node: &Cluster) {
+        if applied >= self.observed_index {
+            self.running.state.lend(|| extension(node), node.now());
+        }
     }
 
     /// Returns the timestamp of the last command.
@@ -198,6 +213,7 @@ impl RunningMachine {
 
     /// Replaces the running state, from a snapshot or from the disk.
     pub(crate) fn replace_state(&mut self, loaded: DecodedMachine, node: &Cluster) {
+        self.running.state.reclaim(); // it is dropped later, on another thread
         self.callers.on_state_replaced();
         self.observers.mark_everything_changed();
         self.compaction = Compaction::new(self.machine_type.max_bytes);

@@ -1,4 +1,4 @@
-//! The callers that wait for the Raft log to advance: readers, writers and watchers.
+//! The callers that wait for the Raft log to advance: writers and watchers.
 
 pub(crate) mod watchers;
 pub(crate) mod writers;

@@ -36,7 +36,7 @@ mod seeds;
 mod shared_reader;
 mod shared_state;
 mod standby;
-mod turns;
+pub(crate) mod turns;
 mod usage;
 
 #[cfg(doc)]

@@ -1,7 +1,9 @@
 //! Turns that no task waits for, for a node that takes the requests of its handles from a queue of its own.
 
+use crate::api::cluster::Cluster;
 use crate::api::context::Context;
 use crate::api::handle::{NodeHandle, TurnError};
+use crate::node_core::turn::{TurnMarker, marked};
 
 /// Fails as [`NodeHandle::with`] would before it queues its closure.
 ///
@@ -20,4 +22,10 @@ pub fn post_turn<N: Send + 'static>(
     turn: impl FnOnce(&mut N, &mut Context<N>) + Send + 'static,
 ) {
     node.push(Box::new(move |node, cx| Box::pin(async move { turn(node, cx) })));
+}
+
+/// Runs code that a turn of the node may be waiting for. As in a turn, a call that would wait for the node
+/// fails instead.
+pub fn as_turn<T>(node: &Cluster, run: impl FnOnce() -> T) -> T {
+    marked(TurnMarker::new(&node.core), run)
 }

@@ -36,6 +36,12 @@ const UNDONE: StoreError = StoreError::Invalid {
     text: "a restore or a recovery has undone the command with this index: read the state again from the start",
 };
 
+/// The index of a disk machine's last command, for a caller that needs it to reach a certain one.
+pub(crate) enum Reached {
+    Now(Result<u64, StoreError>),
+    Later(Receiver<Result<u64, StoreError>>),
+}
+
 impl Worker {
     /// Queues an entry that the replica has applied, if it is a command.
     pub(in crate::server) fn enqueue(&mut self, applied: &Applied, now: Duration) {
@@ -49,6 +55,10 @@ impl Worker {
         self.is_verified = false;
         self.sampler.cancel();
         self.fail_waiters(&StoreError::Invalid { text: "the store is being restored, and gets another id" });
+    }
+
+    pub(in crate::server) fn has_waiters(&self) -> bool {
+        !self.waiters.is_empty()
     }
 
     pub(super) fn fail_waiters(&mut self, error: &StoreError) {
@@ -115,7 +125,7 @@ impl Worker {
     /// last commands of a burst are therefore not delayed.
     fn is_gathering(&self, replica: &Replica, machine: &RunningMachine, cx: &Cx) -> bool {
         let expects_more = !replica.is_leader() && replica.applied() < replica.last().index;
-        let is_awaited = !self.waiters.is_empty() || !machine.callers.is_idle();
+        let is_awaited = self.has_waiters() || !machine.callers.is_idle();
         let is_small = self.backlog.first().is_some() && self.backlog.bytes() < GATHERED_BYTES;
         expects_more && !is_awaited && is_small && self.backlog.lag(cx.now()) < GATHERING
     }
@@ -174,21 +184,21 @@ fn is_undone(next: u64, mut gaps: impl Iterator<Item = Range<u64>>) -> bool {
 
 impl Server {
     /// Yields the index of the disk machine's last command, once that is at least `index`.
-    pub(crate) fn wait_for_command(&mut self, index: u64) -> Receiver<Result<u64, StoreError>> {
-        let (sender, receiver) = channel();
+    pub(crate) fn wait_for_command(&mut self, index: u64) -> Reached {
         let worker = self.common.host.worker();
         let replica = self.phase.replica();
         let has_command = |replica| worker.has_verified_files(replica) && worker.files_cover(replica, index);
         if self.phase.known().has_yielded_for_good() {
-            _ = sender.send(Err(StoreError::NoMajority));
+            Reached::Now(Err(StoreError::NoMajority))
         } else if replica.is_some_and(|replica| is_undone(index, gaps::of(replica.map()))) {
-            _ = sender.send(Err(UNDONE));
+            Reached::Now(Err(UNDONE))
         } else if replica.is_some_and(has_command) {
-            _ = sender.send(Ok(worker.files.applied.index));
+            Reached::Now(Ok(worker.files.applied.index))
         } else {
+            let (sender, receiver) = channel();
             worker.waiters.entry(index).or_default().push(sender);
+            Reached::Later(receiver)
         }
-        receiver
     }
 
     fn on_batch_applied(&mut self, applied: Result<AppliedBatch, Postponed>, cx: &Cx) {

@@ -17,7 +17,7 @@
 //! [`rules::files`](crate::rules::files) has the decisions, and [`invariants`] checks their result. The rest of
 //! the server reaches this module through its [`Host`](super::host::Host).
 
-mod applying;
+pub(crate) mod applying;
 mod backpressure;
 mod founding;
 mod history;

@@ -108,6 +108,11 @@ impl Host {
         matches!(self.0, Kind::Memory)
     }
 
+    /// Returns whether local callers wait for a machine that follows on another thread.
+    pub(super) fn has_waiters(&self) -> bool {
+        self.disk().is_some_and(Worker::has_waiters)
+    }
+
     /// Starts the background work that the applied commands call for, which lets the map drop them.
     pub(super) fn advance(
         &mut self,

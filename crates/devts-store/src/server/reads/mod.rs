@@ -134,6 +134,9 @@ impl Server {
         }
         if !self.common.reads.slices.is_paused() && self.common.reads.has_due(self.applied()) {
             self.run_slice(cx);
+            if self.common.host.has_waiters() {
+                self.advance(cx); // a follower may be gathering the commands that a barrier needs
+            }
         }
     }
 
@@ -171,7 +174,9 @@ impl Server {
     fn run_slice(&mut self, cx: &Cx) {
         let applied = self.applied();
         let end = self.common.reads.slices.begin(SLICE, cx.now()).end;
+        let mut has_local_readers = false;
         while let Some(read) = self.common.reads.pop_due(applied) {
+            has_local_readers |= read.freshness == Freshness::Monotonic;
             if !read.is_cancelled() {
                 read.run(self);
                 self.common.reads.served += 1;
@@ -185,6 +190,9 @@ impl Server {
                 };
                 return devts::traces::untraced(|| cx.handle().post(resume));
             }
+        }
+        if has_local_readers {
+            self.common.machine.lend(applied, cx);
         }
     }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 const BYTES: usize = 1 << 10;
 
 /// What the replica must have applied before a read runs.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Freshness {
     /// Every write that was acknowledged, on any node, before the read started.
     Linearizable,

@@ -1,0 +1,101 @@
+//! Lends the state of a machine to the tasks that read it locally, so that they need no turn.
+//!
+//! A `Machine` need not be `Sync`, so one task reads at a time, and any other one queues its read. A loan is
+//! short, and only a turn that has emptied that queue renews it. A task that reads in a loop therefore still
+//! yields, and an overload still reaches the queue that refuses it.
+//!
+//! Any access of the node ends the loan, so no reader sees a state that the node has not offered.
+
+use super::erased::AnyMachine;
+use crate::support::sync::lock;
+use std::cell::OnceCell;
+use std::fmt;
+use std::ops::{Deref, DerefMut};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+const MAX_TIME: Duration = Duration::from_millis(2);
+/// Simulated time stands still while a task reads, so the reads are limited too.
+const MAX_READS: u32 = 256;
+
+/// Where the handles of a node find the state while it is lent.
+#[derive(Default)]
+pub(crate) struct LoanSlot(Mutex<Option<Loan>>);
+
+struct Loan {
+    state: Box<dyn AnyMachine>,
+    until: Duration,
+    reads_left: u32,
+}
+
+/// The access of one read to a lent state.
+pub(crate) struct Borrowed<'a>(MutexGuard<'a, Option<Loan>>);
+
+impl Borrowed<'_> {
+    pub(crate) fn get(&self) -> &dyn AnyMachine {
+        &*self.0.as_ref().expect("only a loan is borrowed").state
+    }
+}
+
+impl LoanSlot {
+    /// Returns the state if it is available. This never blocks.
+    pub(crate) fn try_borrow(&self, now: Duration) -> Option<Borrowed<'_>> {
+        let mut slot = self.0.try_lock().ok()?;
+        let loan = slot.as_mut().filter(|loan| now < loan.until)?;
+        loan.reads_left = loan.reads_left.checked_sub(1)?;
+        Some(Borrowed(slot))
+    }
+}
+
+impl fmt::Debug for LoanSlot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LoanSlot").finish_non_exhaustive()
+    }
+}
+
+/// The state of a machine. Dereferencing it ends a loan.
+pub(crate) struct LendableState {
+    /// Empty while the state is in `slot`.
+    state: OnceCell<Box<dyn AnyMachine>>,
+    slot: Option<Arc<LoanSlot>>,
+}
+
+impl LendableState {
+    pub(super) fn new(state: Box<dyn AnyMachine>) -> LendableState {
+        LendableState { state: state.into(), slot: None }
+    }
+
+    pub(super) fn lend(&mut self, slot: impl FnOnce() -> Arc<LoanSlot>, now: Duration) {
+        if let Some(state) = self.state.take() {
+            let loan = Loan { state, until: now + MAX_TIME, reads_left: MAX_READS };
+            *lock(&self.slot.get_or_insert_with(slot).0) = Some(loan);
+        }
+    }
+
+    /// Ends a loan. This waits for a read in progress, as it would if that were a turn.
+    pub(super) fn reclaim(&self) -> &(dyn AnyMachine + 'static) {
+        let take_back = || self.slot.as_ref().and_then(|slot| lock(&slot.0).take());
+        &**self.state.get_or_init(|| take_back().expect("the state is lent").state)
+    }
+}
+
+impl Deref for LendableState {
+    type Target = dyn AnyMachine;
+
+    fn deref(&self) -> &Self::Target {
+        self.reclaim()
+    }
+}
+
+impl DerefMut for LendableState {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        self.reclaim();
+        &mut **self.state.get_mut().expect("the state was just reclaimed")
+    }
+}
+
+impl Drop for LendableState {
+    fn drop(&mut self) {
+        self.reclaim(); // or the handles would keep the state of a stopped node in memory
+    }
+}
