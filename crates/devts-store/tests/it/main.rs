@@ -38,6 +38,7 @@ mod order_after_kills;
 mod overload;
 mod placement;
 mod raft_core;
+mod reads;
 mod runs;
 mod scaling;
 mod scratch_files;

@@ -27,7 +27,7 @@ fn sent_at(callers: &mut Callers, term: u64, applied: (u64, u64)) -> Option<(Bat
     let calls = match callers.sendable(term) {
         Sendable::Nothing => return None,
         Sendable::EmptyBatch => Vec::new(),
-        Sendable::Commands => callers.admit(|_| Verdict::Send),
+        Sendable::Commands | Sendable::NextCommands => callers.admit(|_| Verdict::Send),
     };
     let letters = calls.iter().map(|call| char::from(call.request.command[0])).collect();
     Some((callers.begin_batch(term, calls, Duration::ZERO), letters))
@@ -40,7 +40,6 @@ fn lost_batch_holds_back_later_commands_until_the_leaders_last_index_is_applied(
     let (batch, letters) = sent_at(&mut callers, 1, (1, 5)).unwrap();
     assert_eq!(letters, "ab");
     let _later = submit(&mut callers, 'c');
-    assert!(sent_at(&mut callers, 1, (1, 5)).is_none(), "only one batch may be in flight");
     callers.lost(batch);
     let (batch, letters) = sent_at(&mut callers, 1, (1, 5)).unwrap();
     assert_eq!(letters, "");
@@ -48,6 +47,41 @@ fn lost_batch_holds_back_later_commands_until_the_leaders_last_index_is_applied(
     callers.on_applied('a'.into(), Box::new(()));
     assert!(sent_at(&mut callers, 1, (1, 7)).is_none());
     assert_eq!(sent_at(&mut callers, 1, (1, 8)).unwrap().1, "bc");
+}
+
+/// Sends one batch for each letter, without any response.
+fn overlapping<const N: usize>(callers: &mut Callers, letters: [char; N]) -> [(Batch, Receiver<Outcome>); N] {
+    letters.map(|letter| {
+        let outcome = submit(callers, letter);
+        (sent_at(callers, 1, (1, 5)).unwrap().0, outcome)
+    })
+}
+
+#[test]
+fn refused_batch_is_resent_only_after_the_responses_to_those_that_follow_it() {
+    let mut callers = Callers::default();
+    let [(first, _a), (second, _b), (third, _c)] = overlapping(&mut callers, ['a', 'b', 'c']);
+    assert_eq!([first.after, second.after, third.after], [None, Some('a'.into()), Some('b'.into())]);
+    callers.on_batch_response(second, 0, Some(StoreError::Busy), Some(6));
+    callers.on_batch_response(first, 1, None, Some(6));
+    assert!(sent_at(&mut callers, 1, (1, 5)).is_none());
+    callers.on_batch_response(third, 0, None, Some(6));
+    let (batch, letters) = sent_at(&mut callers, 1, (1, 5)).unwrap();
+    assert_eq!((batch.after, &*letters), (None, "bc"));
+}
+
+/// The second batch has overtaken the first, so its index says nothing about that one.
+#[test]
+fn response_to_an_overlapping_batch_does_not_bound_a_lost_one() {
+    let mut callers = Callers::default();
+    let [(first, _a), (second, _b)] = overlapping(&mut callers, ['a', 'b']);
+    callers.lost(first);
+    callers.on_batch_response(second, 0, None, Some(5));
+    let (query, letters) = sent_at(&mut callers, 1, (1, 5)).unwrap();
+    assert_eq!(letters, "");
+    callers.on_batch_response(query, 0, None, Some(6));
+    callers.on_applied('a'.into(), Box::new(()));
+    assert_eq!(sent_at(&mut callers, 1, (1, 6)).unwrap().1, "b");
 }
 
 #[test]

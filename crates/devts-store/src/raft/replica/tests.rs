@@ -1,8 +1,7 @@
 //! Unit tests that pass messages between replicas by hand.
 
-use super::output::Output;
-use super::{Effects, Replica};
-use crate::raft::message::{Body, Packet};
+use super::{Packets, Replica};
+use crate::raft::message::{Body, Packet, Witness};
 use crate::storage::map::{Map, Precondition, Write};
 use crate::storage::proposal::Proposal;
 use crate::storage::record::{Configuration, Entry, Position};
@@ -13,10 +12,19 @@ fn write(value: Option<Bytes>) -> Proposal {
 }
 
 impl Replica {
-    /// Returns all effects of the pending output, as if its write took no time.
-    fn persist(&mut self) -> Effects {
-        let Output { during_write, after_write, .. } = self.take_output();
-        Effects { packets: [during_write.packets, after_write.packets].concat(), ..after_write }
+    /// Returns all pending packets, as if a write took no time.
+    fn persist(&mut self) -> Packets {
+        self.begin_write();
+        [self.end_write(), self.take_packets()].concat()
+    }
+
+    fn apply_all(&mut self) {
+        let commit = self.take_effects().commit;
+        while self.apply_next(commit).is_some() {}
+    }
+
+    fn receive_all(&mut self, packets: Packets) {
+        packets.into_iter().for_each(|(_, packet)| _ = self.receive(packet).unwrap());
     }
 }
 
@@ -26,8 +34,8 @@ fn follower_installs_a_snapshot_from_an_earlier_term() {
     let mut leader = Replica::new_store(1, [1].into());
     leader.on_timeout();
     leader.propose(write(Some("1".into()))).expect("the replica is the leader");
-    let commit = leader.persist().commit;
-    while leader.apply_next(commit).is_some() {}
+    leader.persist();
+    leader.apply_all();
     let map = leader.snapshot().expect("the leader has applied the write");
     let mut follower = Replica::new_store(2, [1].into());
     let vote = Body::RequestVote { last: Position { term: 8, index: 9 } };
@@ -49,9 +57,8 @@ fn messages_in_flight_stay_bounded_under_continuous_writes() {
             replicas[to as usize - 1].receive(packet).unwrap();
         }
         for replica in &mut replicas {
-            let output = replica.persist();
-            while replica.apply_next(output.commit).is_some() {}
-            packets.extend(output.packets);
+            packets.extend(replica.persist());
+            replica.apply_all();
         }
         most = most.max(packets.len());
     }
@@ -72,13 +79,13 @@ fn settled_pair() -> (Replica, Replica) {
 }
 
 fn deliver(from: &mut Replica, to: &mut Replica) {
-    from.persist().packets.into_iter().for_each(|(_, packet)| _ = to.receive(packet).unwrap());
+    to.receive_all(from.persist());
 }
 
 /// Appends a write, and returns its broadcast.
 fn broadcast_write(leader: &mut Replica) -> Packet {
     leader.propose(write(Some("1".into())));
-    leader.persist().packets.remove(0).1
+    leader.persist().remove(0).1
 }
 
 #[test]
@@ -87,7 +94,7 @@ fn entries_in_flight_are_not_retransmitted() {
     for packet in [(); 3].map(|()| broadcast_write(&mut leader)) {
         follower.receive(packet).unwrap();
         deliver(&mut follower, &mut leader);
-        assert!(leader.persist().packets.is_empty());
+        assert!(leader.persist().is_empty());
     }
     assert_eq!(leader.committed(), leader.last().index);
 }
@@ -99,7 +106,7 @@ fn append_that_waits_for_a_write_carries_the_commit_index_of_that_write() {
     let acknowledged = leader.last().index;
     leader.propose(write(None));
     deliver(&mut follower, &mut leader);
-    follower.receive(leader.persist().packets.remove(0).1).unwrap();
+    follower.receive(leader.persist().remove(0).1).unwrap();
     assert_eq!((follower.committed(), follower.last().index), (acknowledged, acknowledged + 1));
 }
 
@@ -110,7 +117,7 @@ fn lost_entries_are_retransmitted_after_the_response_to_any_later_message() {
         let (mut leader, mut follower) = settled_pair();
         let mut packets = Vec::from([(); 3].map(|()| broadcast_write(&mut leader)));
         leader.on_timeout();
-        packets.push(leader.persist().packets.remove(0).1);
+        packets.push(leader.persist().remove(0).1);
         packets.remove(lost);
         for packet in packets.into_iter().take(lost + 1) {
             follower.receive(packet).unwrap();
@@ -130,11 +137,11 @@ fn follower_drops_appends_while_its_disk_is_behind() {
         let value = Some(vec![0; 1 << 20].into());
         leader.propose(write(value));
         leader.on_timeout();
-        for (_, packet) in leader.persist().packets.into_iter().filter(|(to, _)| *to == 2) {
+        for (_, packet) in leader.persist().into_iter().filter(|(to, _)| *to == 2) {
             follower.receive(packet).unwrap();
         }
         if is_stored {
-            for (_, packet) in follower.persist().packets {
+            for (_, packet) in follower.persist() {
                 leader.receive(packet).unwrap();
             }
         }
@@ -185,7 +192,7 @@ fn entries_covered_by_a_snapshot_are_dropped() {
 fn pending_output_is_bounded_while_the_disk_hangs() {
     let mut leader = Replica::new_store(1, [1, 2, 3].into());
     leader.on_timeout();
-    let vote = leader.persist().packets.remove(0).1;
+    let vote = leader.persist().remove(0).1;
     leader.receive(Packet { from: 2, body: Body::RequestVoteResponse { granted: true }, ..vote }).unwrap();
     assert!(leader.is_leader());
     let mut candidate = Replica::new_store(2, [1, 2, 3].into());
@@ -195,8 +202,8 @@ fn pending_output_is_bounded_while_the_disk_hangs() {
         candidate.on_timeout();
     }
     for mut replica in [leader, candidate] {
-        let Output { records, during_write, after_write } = replica.take_output();
-        let packets = [during_write.packets, after_write.packets].concat();
+        let records = replica.begin_write();
+        let packets = [replica.end_write(), replica.take_packets()].concat();
         assert!(packets.len() < 5000, "{} packets wait for the disk", packets.len());
         assert!(records.encoded.len() < 1 << 20, "{} bytes wait for the disk", records.encoded.len());
     }
@@ -209,69 +216,104 @@ fn data_loss_is_detected_for_a_truncated_log_but_not_for_a_slow_disk() {
     let (mut leader, mut follower) = settled_pair();
     leader.propose(write(Some("1".into()))).expect("the replica is the leader");
     deliver(&mut leader, &mut follower);
-    let _being_stored = follower.take_output();
-    for (_, packet) in follower.heartbeat_during_write() {
-        leader.receive(packet).unwrap();
-    }
-    let (round, _) = leader.begin_round();
+    follower.begin_write();
+    leader.receive(follower.response_during_write().unwrap().1).unwrap();
+    let round = leader.begin_round();
     deliver(&mut leader, &mut follower);
-    let answers = follower.heartbeat_during_write();
-    assert_eq!(answers.len(), 1);
-    for (_, packet) in answers {
-        leader.receive(packet).unwrap();
-    }
+    leader.receive(follower.response_during_write().unwrap().1).unwrap();
     assert!(leader.confirmed_round() >= round);
-    assert!(leader.persist().lost_data.is_empty());
+    assert!(leader.take_effects().lost_data.is_empty());
 
     let mut older = Replica::new_store(2, [1, 2].into());
     leader.begin_round();
     deliver(&mut leader, &mut older);
     deliver(&mut older, &mut leader);
-    assert_eq!(leader.persist().lost_data, [2].into());
+    assert_eq!(leader.take_effects().lost_data, [2].into());
 }
 
 #[test]
 fn leader_sends_entries_during_its_write_and_follower_responds_after_its_own() {
     let (mut leader, mut follower) = settled_pair();
-    leader.propose(write(Some("1".into())));
-    let Output { mut during_write, after_write, .. } = leader.take_output();
-    assert!(after_write.packets.is_empty());
-    follower.receive(during_write.packets.remove(0).1).unwrap();
+    leader.propose(write(None));
+    leader.begin_write();
+    follower.receive_all(leader.take_packets());
+    leader.propose(write(None));
+    follower.receive_all(leader.take_packets());
     assert_eq!(follower.last(), leader.last());
 
-    let Output { during_write, after_write, .. } = follower.take_output();
-    assert_eq!((during_write.packets.len(), after_write.packets.len()), (0, 1));
+    follower.begin_write();
+    assert_eq!((follower.take_packets().len(), follower.end_write().len()), (0, 1));
 }
 
 #[test]
-fn entry_counts_as_committed_only_after_the_leaders_write() {
+fn early_acknowledgement_counts_as_far_as_the_leader_has_written() {
     let (mut leader, mut follower) = settled_pair();
-    let entry = leader.propose(write(Some("1".into()))).expect("the replica is the leader");
-    let Output { mut during_write, after_write, .. } = leader.take_output();
-    follower.receive(during_write.packets.remove(0).1).unwrap();
+    let first = leader.propose(write(None)).unwrap().index;
+    leader.begin_write();
+    leader.propose(write(None));
+    follower.receive_all(leader.take_packets());
     deliver(&mut follower, &mut leader);
+    assert_eq!(leader.committed(), first - 1);
+    leader.end_write();
+    assert_eq!(leader.committed(), first);
+    assert!(leader.persist().is_empty(), "entries were sent again");
+    assert_eq!(leader.committed(), first + 1);
+}
 
-    assert!(after_write.commit < entry.index);
-    assert!(leader.begin_round().1 < entry.index, "a read waits for an entry that may be lost");
-    for (_, heartbeat) in leader.heartbeat_during_write() {
-        follower.receive(heartbeat).unwrap();
+#[test]
+fn joint_configuration_ends_only_after_the_leaders_write() {
+    let (mut leader, mut follower) = settled_pair();
+    assert!(leader.propose_config(&Configuration { new_voters: [2].into(), ..leader.voters() }));
+    leader.begin_write();
+    follower.receive_all(leader.take_packets());
+    deliver(&mut follower, &mut leader);
+    assert!(leader.is_voter(1));
+    leader.end_write();
+    assert!(!leader.is_voter(1));
+}
+
+#[test]
+fn echo_during_a_write_confirms_a_round_but_neither_commits_nor_repeats_entries() {
+    let (mut leader, mut follower) = settled_pair();
+    follower.receive(broadcast_write(&mut leader)).unwrap();
+    follower.begin_write();
+    let ping = leader.ping().unwrap();
+    leader.on_echo(follower.echo(ping).unwrap());
+    assert_eq!((leader.confirmed_round(), leader.committed()), (ping.round, leader.last().index - 1));
+    assert!(leader.take_packets().is_empty());
+}
+
+#[test]
+fn request_of_a_follower_confirms_a_read_only_in_the_same_term_and_with_both_majorities() {
+    let (mut leader, follower) = settled_pair();
+    let witness = follower.witness().unwrap();
+    assert!(leader.is_confirmed_by(witness));
+    for other in
+        [Witness { term: 9, ..witness }, Witness { store_id: 9, ..witness }, Witness { disk: 9, ..witness }]
+    {
+        assert!(!leader.is_confirmed_by(other), "{other:?}");
     }
-    assert!(follower.committed() < entry.index);
-    assert_eq!(leader.persist().commit, entry.index);
+    assert!(leader.propose_config(&Configuration { new_voters: [1, 3].into(), ..leader.voters() }));
+    assert!(!leader.is_confirmed_by(witness) && !leader.is_confirmed_by(Witness { disk: 3, ..witness }));
 }
 
 /// The only voter wins its election and commits its entries without any message.
 #[test]
-fn only_voter_sends_nothing_to_a_learner_before_its_write() {
+fn only_voter_tells_a_learner_of_no_term_and_no_commit_before_its_write() {
     let mut leader = Replica::new_store(1, [1].into());
+    let mut learner = Replica::new_store(2, [1].into());
     leader.on_timeout();
     assert!(leader.propose_config(&Configuration { learners: [2].into(), ..leader.voters() }));
-    for _ in 0..2 {
-        leader.propose(write(Some("1".into())));
-        let Output { during_write, after_write, .. } = leader.take_output();
-        assert_eq!((during_write.packets.len(), during_write.commit), (0, 0));
-        assert!(!after_write.packets.is_empty());
+    assert_eq!((leader.take_packets().len(), leader.take_effects().commit), (0, 0));
+    while learner.last() != leader.last() {
+        deliver(&mut leader, &mut learner);
+        deliver(&mut learner, &mut leader);
     }
+    let entry = leader.propose(write(None)).unwrap();
+    leader.begin_write();
+    learner.receive_all(leader.take_packets());
+    assert_eq!((learner.last(), learner.committed()), (entry, entry.index - 1));
+    assert_eq!(leader.take_effects().commit, entry.index - 1);
 }
 
 #[test]
@@ -279,7 +321,7 @@ fn removed_voter_does_not_depose_the_leader() {
     let (mut leader, _) = settled_pair();
     let mut removed = Replica::new_store(3, [1, 2, 3].into());
     (0..5).for_each(|_| removed.on_timeout());
-    let (_, request) = removed.persist().packets.pop().unwrap();
+    let (_, request) = removed.persist().pop().unwrap();
     assert!(request.term > leader.term());
     leader.receive(request).unwrap();
     assert!(leader.is_leader());
@@ -289,7 +331,7 @@ fn removed_voter_does_not_depose_the_leader() {
 #[test]
 fn voters_are_stable_during_a_change_of_learners_only() {
     let (mut leader, _) = settled_pair();
-    leader.persist();
+    leader.apply_all();
     assert!(leader.propose_config(&Configuration { learners: [3].into(), ..leader.voters() }));
     assert_eq!((leader.are_voters_stable(), leader.is_config_stable()), (true, false));
 

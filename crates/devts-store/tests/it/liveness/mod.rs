@@ -1,7 +1,7 @@
 //! A store of any shape works again once its faults have ended.
 
 mod every_step;
-mod random;
+pub(crate) mod random;
 
 use crate::trail::Trail;
 use devts::Builder;
@@ -11,7 +11,7 @@ use devts_store::Store;
 
 /// The nodes of a store. The voters come first, then the spares, and then the non-voters.
 #[derive(Clone, Copy, Debug)]
-struct Shape {
+pub(crate) struct Shape {
     voters: usize,
     spares: usize,
     non_voters: usize,
@@ -24,11 +24,11 @@ impl Shape {
         Shape { voters, spares: 0, non_voters: 0, bootstrapper: None }
     }
 
-    fn nodes(self) -> usize {
+    pub(crate) fn nodes(self) -> usize {
         self.voters + self.spares + self.non_voters
     }
 
-    fn join(
+    pub(crate) fn join(
         self,
         place: &Place,
         configure: impl FnOnce(Store<Trail>) -> Store<Trail>,
@@ -43,7 +43,7 @@ impl Shape {
 
 /// Restarts a node whose stop has failed because of a fault, or that could not reach its cluster. Any other
 /// error fails the test.
-fn supervise(cluster: &SimCluster<Store<Trail>>) {
+pub(crate) fn supervise(cluster: &SimCluster<Store<Trail>>) {
     cluster.restart_if(|_, error| {
         let is_expected = error.downcast_ref().is_some_and(JoinError::is_retryable)
             || format!("{error:?}").contains("Restart this instance with its directory");

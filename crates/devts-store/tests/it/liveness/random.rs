@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// Twice as many nodes as voters could found two stores during a partition, which only an operator can
 /// resolve. So there are fewer spares than voters, except beside a single voter, which starts first.
-fn draw_shape(sim: &mut Sim<Store<Trail>>) -> Shape {
+pub(crate) fn draw_shape(sim: &mut Sim<Store<Trail>>) -> Shape {
     let mut below = |bound: usize| (sim.random() % bound as u64) as usize;
     let (voters, max_spares) = [(1, 2), (2, 1), (3, 2), (5, 1)][below(4)];
     let bootstrapper = (voters == 1 || below(2) == 0).then(|| below(voters));
@@ -19,7 +19,7 @@ fn draw_shape(sim: &mut Sim<Store<Trail>>) -> Shape {
 }
 
 /// Restarts nodes gracefully and moves the leadership, at random.
-async fn operate(run: Run<Store<Trail>>) -> Result {
+pub(crate) async fn operate(run: Run<Store<Trail>>) -> Result {
     while !run.is_over() {
         let index = run.below(run.len() as u64) as usize;
         match run.node(index).map(StoreHandle::from) {

@@ -1,0 +1,70 @@
+//! `read_local` runs in the caller's task when it can, and behaves as if it were a turn.
+
+use crate::hosts::{SECOND, start_all, with_hosts};
+use crate::trail::Trail;
+use devts::Result;
+use devts::sim::World;
+use devts_store::{StoreError, StoreHandle};
+use futures_util::FutureExt;
+
+/// Runs a test right after a local read, so that the next one needs no turn.
+fn after_a_read(test: impl AsyncFnOnce(&World, &StoreHandle<Trail>) -> Result) {
+    with_hosts(1, async |world, hosts| {
+        let stores = start_all::<Trail>(&hosts[..3]).await?;
+        stores[0].apply((1, 1)).await?;
+        world.sleep(SECOND).await;
+        stores[0].read_local(|_| ()).await?;
+        test(world, &stores[0]).await
+    });
+}
+
+#[test]
+fn loop_of_local_reads_needs_few_turns_but_yields() {
+    after_a_read(async |_, store| {
+        let at_once = (0..10_000).take_while(|_| store.read_local(|_| ()).now_or_never().is_some()).count();
+        assert!((100..1000).contains(&at_once), "{at_once} reads in a row");
+        Ok(())
+    });
+}
+
+#[test]
+fn local_read_sees_each_command_that_has_returned() {
+    after_a_read(async |_, store| {
+        for number in 2..20 {
+            store.apply((1, number)).await?;
+            for _ in 0..2 {
+                assert_eq!(store.read_local(|trail| trail.0[&1]).await?, number);
+            }
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn panic_in_the_callers_task_fails_only_its_read() {
+    after_a_read(async |_, store| {
+        let panicked = store.read_local(|trail| trail.0[&2]).now_or_never();
+        assert!(matches!(panicked, Some(Err(StoreError::Panicked { .. }))), "{panicked:?}");
+        assert_eq!(store.read_local(|trail| trail.0[&1]).now_or_never(), Some(Ok(1)));
+        Ok(store.apply((1, 2)).await?)
+    });
+}
+
+#[test]
+fn closure_in_the_callers_task_cannot_wait_for_the_node() {
+    after_a_read(async |_, store| {
+        let inner = store.clone();
+        let nested = store.read_local(move |_| inner.apply((1, 2)).now_or_never()).now_or_never();
+        assert_eq!(nested, Some(Ok(Some(Err(StoreError::InTurn)))));
+        Ok(())
+    });
+}
+
+#[test]
+fn stopped_node_serves_no_local_read() {
+    after_a_read(async |_, store| {
+        store.node().stop().await?;
+        assert_eq!(store.read_local(|_| ()).await, Err(StoreError::Stopped));
+        Ok(())
+    });
+}
