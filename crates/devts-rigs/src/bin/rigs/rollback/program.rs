@@ -84,6 +84,12 @@ impl Program {
                 let batches = self.batches.with(|batches, _| batches.0.clone()).await?;
                 expect("the node's entries", batches.iter().filter(|entry| *entry == batch).count(), 1)?;
             }
+            ["lead"] => self.notes.take_leadership().await?,
+            ["add", text] => {
+                self.notes.put("last", text.to_owned()).await?;
+                self.notes.apply(text.into()).await?;
+            }
+            ["find", text] => self.find(text).await?,
             ["keep-writing"] => self.keep_writing_notes(),
             ["check-snapshot"] => expect("a snapshot was installed", self.engine.has_installed(), true)?,
             ["notes"] => return Ok(self.read_notes().await?.join(" ")),
@@ -192,6 +198,13 @@ impl Program {
                 notes.node().sleep(Duration::from_millis(20)).await;
             }
         });
+    }
+
+    /// Checks that a barrier and a read of the map both see the last `add`.
+    async fn find(&self, text: &str) -> Result {
+        let notes = self.read_notes().await?;
+        expect("the note is there", notes.iter().any(|note| note.split('@').next() == Some(text)), true)?;
+        expect("the key", self.notes.get("last").await?.map(|last| last.value), Some(text.to_owned().into()))
     }
 
     async fn read_notes(&self) -> Result<Vec<String>> {

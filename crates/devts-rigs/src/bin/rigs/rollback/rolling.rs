@@ -13,12 +13,16 @@ const PROGRESS: usize = 5;
 /// The first instance of each version starts with an empty disk, so its snapshots come from the other version.
 pub(crate) fn upgrade_and_roll_back(deployment: &mut Deployment, old: &str, new: &str) -> Result {
     deployment.check(&["keep-writing"])?;
+    let mut texts = (0_u32..).map(|number| format!("mixed-{number}"));
     for binary in [new, old] {
         for (index, disk) in [Disk::Emptied, Disk::Kept, Disk::Kept].into_iter().enumerate() {
             deployment.replace(index, binary, disk)?;
             deployment.call(index, "keep-writing")?;
             await_progress(deployment)?;
             compare_notes(deployment)?;
+            if index + 1 < INSTANCES {
+                read_after_writes(deployment, &mut texts)?;
+            }
             if disk == Disk::Emptied {
                 deployment.call(index, "check-snapshot")?;
             }
@@ -58,6 +62,20 @@ fn compare_notes(deployment: &mut Deployment) -> Result {
         previous = notes;
     }
     say(format_args!("all instances have the same {} notes", previous.split(' ').count()));
+    Ok(())
+}
+
+/// Checks that a read sees the write that has just completed, with each instance of a mixed cluster as the
+/// leader, the writer and the reader. A read gets no second attempt.
+fn read_after_writes(deployment: &mut Deployment, texts: &mut impl Iterator<Item = String>) -> Result {
+    for leader in 0..INSTANCES {
+        until_ok(|| deployment.call(leader, "lead"))?;
+        for (pair, text) in (0..INSTANCES * INSTANCES).zip(&mut *texts) {
+            deployment.call(pair / INSTANCES, &format!("add {text}"))?;
+            deployment.call(pair % INSTANCES, &format!("find {text}"))?;
+        }
+    }
+    say("reads are linearizable under each leader");
     Ok(())
 }
 
