@@ -6,7 +6,7 @@
 //! cargo run --release -p devts-bench              # five pairs of runs per size and runtime (minutes)
 //! cargo run --release -p devts-bench -- --quick   # two pairs of short runs
 //! cargo run --release -p devts-bench -- disk DIR  # persistent `Kv`: put throughput and startup time
-//! cargo run --release -p devts-bench -- store DIR # commits of a `Store`, against a bare replicated log
+//! cargo run --release -p devts-bench -- store DIR # commits and reads of a `Store`, against their limits
 //! cargo run --release -p devts-bench -- state DIR # 1 GiB `Store` state: checkpoints and disk loss
 //! cargo run --release -p devts-bench -- queue DIR # jobs through a queue of three processes
 //!
@@ -31,6 +31,7 @@ mod disk;
 mod framed;
 mod host;
 mod idle;
+mod lines;
 mod meter;
 mod options;
 mod others;

@@ -7,6 +7,7 @@
 //! | Find a program that cargo has built | [`example`], [`binary`] |
 //! | Reserve ports | [`free_port`], [`free_ports`] |
 //! | Send HTTP requests | [`http`] |
+//! | Delay connections | [`proxy`] |
 //! | Poll a condition | [`wait_until`], [`wait_for`] |
 //! | Store temporary files | [`Directory`] |
 //! | Run a large simulation on huge pages | [`huge_pages`] |
@@ -19,6 +20,7 @@ pub mod huge_pages;
 mod output;
 mod ports;
 mod programs;
+pub mod proxy;
 mod run;
 mod signal;
 mod wait;

@@ -1,4 +1,4 @@
-//! Counts the CPU instructions per event, per request, per `Kv` operation and per command of a `Store`, and
+//! Counts the CPU instructions per event, per request, per `Kv` operation and per call of a `Store`, and
 //! fails if a count exceeds its reference or its baseline in `kept.md`.
 //!
 //! The nodes run a deterministic workload in the simulator. valgrind counts the instructions for N and for 2N
@@ -31,7 +31,7 @@ use std::time::Duration;
 const KEPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/kept.md");
 
 /// The name of each workload and its number of operations per run.
-const LOADS: [(&str, u64); 9] = [
+const LOADS: [(&str, u64); 12] = [
     ("emit of 16 bytes, without another node", 20_000),
     ("event of 16 bytes to one node", 20_000),
     ("event of 4 KiB to one node", 2_000),
@@ -41,6 +41,9 @@ const LOADS: [(&str, u64); 9] = [
     ("Kv write of 200 bytes with a TTL, to one replica", 1_000),
     ("command of 128 bytes on three nodes", 500),
     ("command of 128 bytes on three nodes, 1024 at a time", 20 * 1024),
+    ("read on three nodes", 500),
+    ("read on three nodes, 1024 at a time", 20 * 1024),
+    ("local read", 20_000),
 ];
 
 fn main() -> Result {
@@ -129,6 +132,9 @@ fn play(load: usize, count: u64) -> Result {
             6 => return kv::write(here, there, count).await,
             7 => return store::apply(&world, 1, count).await,
             8 => return store::apply(&world, 1024, count).await,
+            9 => return store::read(&world, 1, count).await,
+            10 => return store::read(&world, 1024, count).await,
+            11 => return store::read_local(&world, count).await,
             _ => {}
         }
         let (done, ended) = async_channel::bounded(1);

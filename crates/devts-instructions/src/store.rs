@@ -2,7 +2,7 @@
 //! leader.
 
 use devts::{Error, Result};
-use devts_nodes::store::{At, Machine, Store, StoreHandle, status};
+use devts_nodes::store::{At, Machine, Store, StoreError, StoreHandle, status};
 use devts_sim::World;
 use futures_util::future::{join_all, try_join_all};
 use serde::{Deserialize, Serialize};
@@ -24,18 +24,35 @@ impl Machine for Count {
     }
 }
 
-/// Applies `count` commands, of which `at_once` are in flight.
 pub(crate) async fn apply(world: &World, at_once: u64, count: u64) -> Result {
+    repeat(world, at_once, count, async |store| store.apply("x".repeat(COMMAND_SIZE)).await).await
+}
+
+pub(crate) async fn read(world: &World, at_once: u64, count: u64) -> Result {
+    repeat(world, at_once, count, async |store| store.read(|count| count.0).await).await
+}
+
+pub(crate) async fn read_local(world: &World, count: u64) -> Result {
+    repeat(world, 1, count, async |store| store.read_local(|count| count.0).await).await
+}
+
+/// Makes `count` calls, of which `at_once` are in flight.
+async fn repeat(
+    world: &World,
+    at_once: u64,
+    count: u64,
+    call: impl AsyncFn(&StoreHandle<Count>) -> std::result::Result<u64, StoreError>,
+) -> Result {
     let stores = start(world).await?;
     stores[0].apply(String::new()).await?;
     let leader = leader(&stores).await?;
-    let write_in_turn = async |_| {
+    let call_in_turn = async |_| {
         for _ in 0..count / at_once {
-            leader.apply("x".repeat(COMMAND_SIZE)).await?;
+            call(leader).await?;
         }
         Result::<()>::Ok(())
     };
-    try_join_all((0..at_once).map(write_in_turn)).await.map(drop)
+    try_join_all((0..at_once).map(call_in_turn)).await.map(drop)
 }
 
 async fn start(world: &World) -> Result<Vec<StoreHandle<Count>>> {

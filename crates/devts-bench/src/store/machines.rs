@@ -5,7 +5,7 @@ use devts_nodes::store::{At, DiskMachine, Machine, Snapshot};
 use serde::{Deserialize, Serialize};
 
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Count(u64);
+pub(super) struct Count(pub(super) u64);
 
 impl Count {
     fn add(&mut self, text: &str) -> u64 {

@@ -2,94 +2,28 @@
 
 use super::floor;
 use super::machines::{Count, NoEngine};
+use super::protocol::{Call, LEADS, Load, Sample, Setup, Side};
 use crate::Result;
 use crate::host::Host;
+use crate::lines::{decode, encode};
+use crate::stress::member::disk::with_fsyncs_of;
 use devts_nodes::store::{Machine, OnDisk, Store, StoreHandle, status};
 use devts_rt::Runtime;
-use std::error::Error;
-use std::fmt;
-use std::path::{Path, PathBuf};
-use std::str::FromStr;
-use std::sync::Arc;
+use std::hint::black_box;
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+use tokio::task::spawn_blocking;
 
 /// The subcommand that starts a member.
 pub(crate) const SUBCOMMAND: &str = "store-side";
-/// The line that asks whether the member is the leader. Any other line is a [`Load`].
-pub(super) const LEADS: &str = "leads";
 
 /// How long a load runs.
 const TIME: Duration = Duration::from_millis(1500);
+/// This many local reads are timed together, because each takes little longer than reading the clock.
+const LOCAL_READS: u32 = 100;
 
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Side {
-    Floor,
-    Machine,
-    DiskMachine,
-    /// Writes to the map of a store, with one key for each writer.
-    Put,
-}
-
-impl Side {
-    /// The floor comes first.
-    pub(super) const ALL: [Side; 4] = [Side::Floor, Side::Machine, Side::DiskMachine, Side::Put];
-
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Side::Floor => "floor",
-            Side::Machine => "Machine",
-            Side::DiskMachine => "DiskMachine",
-            Side::Put => "put",
-        }
-    }
-}
-
-/// Concurrent writers, each of which has one command in flight.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) struct Load {
-    pub(super) writers: usize,
-    pub(super) bytes: usize,
-}
-
-impl fmt::Display for Load {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.writers, self.bytes)
-    }
-}
-
-impl FromStr for Load {
-    type Err = Box<dyn Error + Send + Sync>;
-
-    fn from_str(line: &str) -> Result<Load> {
-        let (writers, bytes) = line.split_once(' ').ok_or("invalid load: expected two numbers")?;
-        Ok(Load { writers: writers.parse()?, bytes: bytes.parse()? })
-    }
-}
-
-/// The result of a load.
-pub(super) struct Sample {
-    /// Commits per second.
-    pub(super) rate: f64,
-    pub(super) median_micros: f64,
-    pub(super) p99_micros: f64,
-}
-
-impl fmt::Display for Sample {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} {}", self.rate, self.median_micros, self.p99_micros)
-    }
-}
-
-impl FromStr for Sample {
-    type Err = Box<dyn Error + Send + Sync>;
-
-    fn from_str(line: &str) -> Result<Sample> {
-        match line.split(' ').map(str::parse).collect::<Result<Vec<f64>, _>>()?[..] {
-            [rate, median_micros, p99_micros] => Ok(Sample { rate, median_micros, p99_micros }),
-            _ => Err("invalid sample: expected three numbers".into()),
-        }
-    }
-}
+static NUMBER: Mutex<u64> = Mutex::new(0);
 
 #[derive(Clone)]
 enum Member {
@@ -97,23 +31,21 @@ enum Member {
     FloorFollower,
     Machine(StoreHandle<Count>),
     DiskMachine(StoreHandle<OnDisk<NoEngine>>),
-    Put(StoreHandle),
+    Map(StoreHandle),
 }
 
-/// Runs `store-side SIDE INDEX DIRECTORY PORT PORT PORT`, until stdin is closed.
+/// Runs `store-side SETUP`, until stdin is closed.
 pub(crate) fn run(arguments: &[String]) -> Result {
-    let [side, index, directory, ports @ ..] = arguments else { return Err("too few arguments".into()) };
-    let side = Side::ALL.into_iter().find(|known| known.name() == side).ok_or("unknown side")?;
-    let index: usize = index.parse()?;
-    let directory = PathBuf::from(directory);
-    let addresses: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+    let setup: Setup = decode(arguments.first().ok_or("a member needs its setup")?)?;
     Host::TokioMulti.run(async move |runtime| {
-        let member = Member::start(side, index, &directory, &addresses, &runtime).await?;
-        let mut line = String::new();
-        while std::io::stdin().read_line(&mut line)? > 0 {
-            match std::mem::take(&mut line).trim() {
+        let member = Member::start(&setup, &runtime).await?;
+        while let Some(line) = spawn_blocking(|| std::io::stdin().lines().next()).await? {
+            match line?.trim() {
                 LEADS => println!("{}", member.leads().await),
-                load => println!("{}", member.run(load.parse()?, &runtime).await?),
+                load => {
+                    let sample = member.run(decode(load)?, &runtime).await?;
+                    println!("{}", encode(&sample));
+                }
             }
         }
         Ok(())
@@ -121,25 +53,23 @@ pub(crate) fn run(arguments: &[String]) -> Result {
 }
 
 impl Member {
-    async fn start(
-        side: Side,
-        index: usize,
-        directory: &Path,
-        addresses: &[String],
-        runtime: &Arc<dyn Runtime>,
-    ) -> Result<Member> {
-        let store = || Store::open(directory);
+    async fn start(setup: &Setup, runtime: &Arc<dyn Runtime>) -> Result<Member> {
+        let Setup { side, index, ref directory, ref addresses, fsync, .. } = *setup;
+        let store = || -> Result<Store> {
+            let disk = runtime.disk(directory)?;
+            Ok(Store::on(if fsync.is_zero() { disk } else { with_fsyncs_of(fsync, disk) }))
+        };
         Ok(match side {
             Side::Floor if index == 0 => {
                 Member::FloorLeader(floor::Leader::start(directory, &addresses[1..])?)
             }
             Side::Floor => floor::follow(directory, &addresses[index]).map(|()| Member::FloorFollower)?,
-            Side::Machine => Member::Machine(join(store()?.machine(), index, addresses, runtime).await?),
+            Side::Machine => Member::Machine(join(store()?.machine(), setup, runtime).await?),
             Side::DiskMachine => {
                 let store = store()?.disk_machine(NoEngine::default());
-                Member::DiskMachine(join(store, index, addresses, runtime).await?)
+                Member::DiskMachine(join(store, setup, runtime).await?)
             }
-            Side::Put => Member::Put(join(store()?, index, addresses, runtime).await?),
+            Side::Map => Member::Map(join(store()?, setup, runtime).await?),
         })
     }
 
@@ -149,7 +79,7 @@ impl Member {
             Member::FloorFollower => return false,
             Member::Machine(store) => store.node(),
             Member::DiskMachine(store) => store.node(),
-            Member::Put(store) => store.node(),
+            Member::Map(store) => store.node(),
         };
         let statuses = status(node).await;
         statuses
@@ -163,52 +93,85 @@ impl Member {
             Member::FloorFollower => return Err("only the leader of the floor takes commands".into()),
             Member::Machine(store) => _ = store.apply(text).await?,
             Member::DiskMachine(store) => _ = store.apply(text).await?,
-            Member::Put(store) => _ = store.put(writer.to_string(), text).await?,
+            Member::Map(store) => _ = store.put(writer.to_string(), text).await?,
         }
         Ok(())
     }
 
-    /// Commits until the time is up, and returns the latency of each commit.
-    async fn write(&self, writer: usize, bytes: usize, start: Instant) -> Result<Vec<Duration>> {
+    async fn call(&self, caller: usize, call: Call) -> Result {
+        match (self, call) {
+            (_, Call::Write { bytes }) => self.commit(caller, "x".repeat(bytes)).await?,
+            (_, Call::ReadMutex) => _ = black_box(*NUMBER.lock().expect("no holder panics")),
+            (Member::Machine(store), Call::ReadLocal) => {
+                _ = black_box(store.read_local(|count| count.0).await?)
+            }
+            (Member::Machine(store), Call::Read) => _ = store.read(|count| count.0).await?,
+            (Member::DiskMachine(store), Call::Read) => _ = store.barrier().await?,
+            (Member::Map(store), Call::Read) => _ = store.get(&caller.to_string()).await?,
+            _ => return Err("this side has no such read".into()),
+        }
+        Ok(())
+    }
+
+    /// Calls at least once, and until the end of `during`. Returns the latency of each [`group`].
+    async fn repeat(&self, caller: usize, call: Call, during: Range<Instant>) -> Result<Vec<Duration>> {
         let mut latencies = Vec::new();
-        let mut called = Instant::now();
-        while called < start + TIME {
-            self.commit(writer, "x".repeat(bytes)).await?;
+        let mut called = during.start;
+        while latencies.is_empty() || called < during.end {
+            for _ in 0..group(call) {
+                self.call(caller, call).await?;
+            }
             let now = Instant::now();
             latencies.push(now - std::mem::replace(&mut called, now));
         }
         Ok(latencies)
     }
 
-    async fn run(&self, Load { writers, bytes }: Load, runtime: &Arc<dyn Runtime>) -> Result<Sample> {
-        let (done, results) = async_channel::bounded(writers);
+    async fn run(&self, load: Load, runtime: &Arc<dyn Runtime>) -> Result<Sample> {
         let start = Instant::now();
-        for writer in 0..writers {
-            let member = self.clone();
-            let done = done.clone();
-            runtime.spawn(Box::pin(
-                async move { _ = done.send(member.write(writer, bytes, start).await).await },
-            ));
-        }
+        let (callers, call, gap, end) = match load {
+            Load::Callers(callers, call) => (callers, call, Duration::ZERO, start + TIME),
+            Load::Rate(rate, call) => {
+                ((TIME * rate).as_secs() as usize, call, Duration::from_secs(1) / rate, start)
+            }
+        };
+        let (done, results) = async_channel::bounded(callers);
+        let member = self.clone();
+        let runtime = runtime.clone();
+        // The timers of the runtime are too coarse for the gaps.
+        spawn_blocking(move || {
+            for (caller, (member, done)) in std::iter::repeat_n((member, done), callers).enumerate() {
+                std::thread::sleep((gap * caller as u32).saturating_sub(start.elapsed()));
+                let during = Instant::now()..end;
+                runtime.spawn(Box::pin(async move {
+                    _ = done.send(member.repeat(caller, call, during).await).await
+                }));
+            }
+        });
         let mut latencies = Vec::new();
-        for _ in 0..writers {
+        for _ in 0..callers {
             latencies.push(results.recv().await??);
         }
         let elapsed = start.elapsed();
         let mut latencies = latencies.concat();
         latencies.sort_unstable();
-        let micros = |percent: usize| latencies[latencies.len() * percent / 100].as_secs_f64() * 1e6;
-        let rate = latencies.len() as f64 / elapsed.as_secs_f64();
+        let group = f64::from(group(call));
+        let micros = |percent: usize| latencies[latencies.len() * percent / 100].as_secs_f64() * 1e6 / group;
+        let rate = latencies.len() as f64 * group / elapsed.as_secs_f64();
         Ok(Sample { rate, median_micros: micros(50), p99_micros: micros(99) })
     }
 }
 
+/// Returns the number of calls that are timed together.
+fn group(call: Call) -> u32 {
+    if matches!(call, Call::ReadLocal | Call::ReadMutex) { LOCAL_READS } else { 1 }
+}
+
 async fn join<M: Machine>(
     store: Store<M>,
-    index: usize,
-    addresses: &[String],
+    setup: &Setup,
     runtime: &Arc<dyn Runtime>,
 ) -> Result<StoreHandle<M>> {
-    let node = devts::join(addresses.join(","), store).expect(3).bind(&*addresses[index]);
-    Ok(node.runtime(runtime.clone()).await?.into())
+    let node = devts::join(setup.addresses.join(","), store).expect(3).bind(setup.bound);
+    Ok(node.advertise(&*setup.addresses[setup.index]).runtime(runtime.clone()).await?.into())
 }

@@ -1,9 +1,10 @@
 //! Starts the members of a cluster, offers them an open-loop load, and records what they report.
 
 use super::calls::{Call, Calls};
-use super::protocol::{Caller, Order, Part, Probe, Report, Role, Setup, decode, encode};
+use super::protocol::{Caller, Order, Part, Probe, Report, Role, Setup};
 use super::{SECOND, member};
 use crate::Result;
+use crate::lines::{decode, encode};
 use devts_harness::{Child, Directory, TIMEOUT, free_port};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;

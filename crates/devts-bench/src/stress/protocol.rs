@@ -1,7 +1,6 @@
-//! The messages between the benchmark and its members. Each is a line of postcard in hexadecimal.
+//! The messages between the benchmark and its members.
 
 use crate::Result;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -113,14 +112,4 @@ pub(super) struct Probe {
 pub(super) struct Role {
     pub(super) term: u64,
     pub(super) votes: bool,
-}
-
-pub(super) fn encode(message: &impl Serialize) -> String {
-    let bytes = postcard::to_allocvec(message).expect("all messages are serializable");
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-pub(super) fn decode<T: DeserializeOwned>(line: &str) -> Result<T> {
-    let bytes = line.as_bytes().chunks(2).map(|digits| Ok(u8::from_str_radix(str::from_utf8(digits)?, 16)?));
-    Ok(postcard::from_bytes(&bytes.collect::<Result<Vec<u8>>>()?)?)
 }

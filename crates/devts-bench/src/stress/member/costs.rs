@@ -1,4 +1,5 @@
-//! How long the parts of this process take. The costs are global, because the store creates a `Machine` itself.
+//! How long the parts of this process take. The costs are global, because the store creates a `Machine`
+//! itself.
 
 use crate::stress::protocol::Part;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

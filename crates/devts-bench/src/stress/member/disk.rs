@@ -5,7 +5,13 @@ use crate::stress::protocol::Part;
 use devts_rt::{Disk, File, Lock};
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// Makes each fsync take at least `time`. That applies to all slow disks of this process.
+pub(crate) fn with_fsyncs_of(time: Duration, disk: Arc<dyn Disk>) -> Arc<dyn Disk> {
+    costs::set(Part::Fsync, time);
+    Arc::new(SlowDisk(disk))
+}
 
 #[derive(Debug)]
 pub(super) struct SlowDisk(pub(super) Arc<dyn Disk>);

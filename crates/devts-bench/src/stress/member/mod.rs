@@ -4,14 +4,15 @@
 //! that both versions have.
 
 mod costs;
-mod disk;
+pub(crate) mod disk;
 mod engines;
 mod link;
 mod service;
 
-use super::protocol::{Order, Probe, Report, Setup, decode, encode};
+use super::protocol::{Order, Probe, Report, Setup};
 use crate::Result;
 use crate::host::Host;
+use crate::lines::{decode, encode};
 use crate::process::peak_memory;
 use devts::Process;
 use devts_rt::Runtime;
