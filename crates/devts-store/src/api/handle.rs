@@ -358,6 +358,9 @@ impl<M: Machine> StoreHandle<M> {
     /// The state includes every command that has returned a reply on this node, and goes backwards only
     /// through a restore or a recovery. It may be missing recent commands from other nodes.
     ///
+    /// Frequent reads run in the caller's task, one at a time. The closure can still block the node, so keep
+    /// it short.
+    ///
     /// # Errors
     ///
     /// - [`StoreError::NoMajority`] if this node has no state before the timeout, such as before the store is

@@ -4,7 +4,7 @@
 //! short, and only a turn that has emptied that queue renews it. A task that reads in a loop therefore still
 //! yields, and an overload still reaches the queue that refuses it.
 //!
-//! Any access of the node ends the loan, so no reader sees a state that the node has not offered.
+//! The loan ends as soon as the node accesses the state, so no reader sees a batch half applied.
 
 use super::erased::AnyMachine;
 use crate::support::sync::lock;

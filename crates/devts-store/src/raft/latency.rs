@@ -26,7 +26,7 @@ pub(crate) struct DiskLatency {
     extra_time: Duration,
     /// The duration of the last write.
     latency: Duration,
-    /// When the next heartbeat is due during the current write.
+    /// When a follower's next response is due during the current write.
     next: Duration,
     /// When the node was last seen running.
     observed: Duration,
@@ -78,8 +78,8 @@ impl DiskLatency {
         latency
     }
 
-    /// Returns whether a heartbeat is due during a write. If so, schedules the next one.
-    pub(crate) fn is_heartbeat_due(&mut self, now: Duration) -> bool {
+    /// Returns whether a follower's response is due during a write. If so, schedules the next one.
+    pub(crate) fn is_response_due(&mut self, now: Duration) -> bool {
         let is_due = now >= self.next && !self.may_hang(now);
         if is_due {
             self.next = now + HEARTBEAT;

@@ -35,8 +35,8 @@ const MAX_APPEND: usize = 1 << 20;
 const MAX_BURST: usize = 3 << 20;
 /// The maximum size of the records that wait for the disk. Beyond it, a follower drops incoming entries.
 const MAX_UNWRITTEN: usize = 8 << 20;
-/// The maximum number of packets that wait for the disk. Further ones are dropped, which Raft tolerates like
-/// any message loss.
+/// The maximum number of waiting appends, and of other packets. Further ones are dropped, which Raft
+/// tolerates like any message loss.
 const MAX_UNSENT: usize = 4096;
 
 /// A sequence number for a leader's heartbeats, appends and pings, which followers echo. It is only
@@ -87,7 +87,7 @@ pub(crate) struct Replica {
     /// A leader's term, and its commit index at the time when this follower's log first reached it.
     caught_up_at: Position,
     /// The highest round that each follower has echoed in the response to an append.
-    confirmed: SortedMap<DiskId, Round>,
+    responded: SortedMap<DiskId, Round>,
     /// The highest round that each follower has echoed in any way. It says nothing about its log.
     echoed: SortedMap<DiskId, Round>,
     broadcasts: Broadcasts,
@@ -153,7 +153,7 @@ impl Replica {
             leader_round: Round::default(),
             leader_commit: 0,
             caught_up_at: Position::default(),
-            confirmed: SortedMap::new(),
+            responded: SortedMap::new(),
             echoed: SortedMap::new(),
             broadcasts: Broadcasts::default(),
             announced_commit: 0,

@@ -132,7 +132,7 @@ impl Reconfiguration {
         if step.promote.is_none() {
             self.probe = None;
         } else {
-            spares.retain(|spare| self.probe.is_some_and(|round| replica.has_echoed(*spare, round)));
+            spares.retain(|spare| self.probe.is_some_and(|round| replica.has_responded(*spare, round)));
             step = self.next_step(replica, members, &spares, handover, node);
             if self.probe.is_none() || step.promote.is_some() {
                 self.probe = Some(replica.begin_round());

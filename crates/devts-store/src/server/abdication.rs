@@ -8,6 +8,7 @@ use super::Server;
 use super::common::Common;
 use super::context::Cx;
 use super::member::Member;
+use crate::raft::timer::HEARTBEAT;
 use crate::rules::health::Verdict;
 use crate::support::logging::log_line;
 use devts::Event;
@@ -33,6 +34,7 @@ pub(crate) struct CampaignRequest {
 pub(super) struct Abdication {
     next_request: Duration,
     requests: usize,
+    pauses_until: Duration,
     /// The last term in which this node has led although it was unfit, and the number of such terms in a row.
     term: u64,
     terms: u32,
@@ -41,6 +43,11 @@ pub(super) struct Abdication {
 }
 
 impl Abdication {
+    /// Returns whether a successor may be campaigning. It would lose if this leader kept sending entries.
+    pub(super) fn is_pausing(&self, now: Duration) -> bool {
+        now < self.pauses_until
+    }
+
     /// A successor can lose its election to this node, and each attempt interrupts the store. So the first
     /// request of a term waits longer each time.
     fn is_due(&mut self, term: u64, now: Duration) -> bool {
@@ -69,6 +76,7 @@ impl Member {
         let Some(choice) = abdication.requests.checked_rem(voters.len()) else { return };
         abdication.next_request = cx.now() + INTERVAL;
         abdication.requests += 1;
+        abdication.pauses_until = cx.now() + HEARTBEAT;
         let (_, successor) = voters[choice];
         let request = CampaignRequest { term: self.replica.term() };
         let node = cx.handle();

@@ -34,7 +34,12 @@ impl Member {
             self.report_rollback(disk, cx);
         }
         self.apply(effects.commit, common, cx)?;
-        effects.snapshots.into_iter().for_each(|to| self.send_snapshot(to, common, cx));
+        for follower in effects.snapshots {
+            // A follower that gets none is noticed again at its next response.
+            if !self.is_silent(cx.now()) {
+                self.send_snapshot(follower, common, cx);
+            }
+        }
         if self.replica.applied() < effects.commit {
             self.apply_later(cx);
         }

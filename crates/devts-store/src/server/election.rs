@@ -29,9 +29,9 @@ impl Member {
     /// Like [`Member::leads_quorum`], but also holds while the followers cannot confirm this leader because
     /// its heartbeats are queued behind large appends.
     pub(super) fn is_followed(&self, common: &Common, now: Duration, within: Duration) -> bool {
-        let is_working = !self.is_journal_full() && !self.may_disk_hang(now);
+        let is_working = !self.is_silent(now);
         let extra =
-            if is_working { self.transit.time_after(self.replica.confirmed_round()) } else { Duration::ZERO };
+            if is_working { self.transit.time_after(self.replica.responded_round()) } else { Duration::ZERO };
         self.leads_quorum(common, now, within + extra)
     }
 

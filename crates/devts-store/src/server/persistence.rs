@@ -74,7 +74,7 @@ impl Member {
         if self.replica.has_effects() {
             self.perform_effects(common, cx)?;
         }
-        self.send_packets(cx);
+        self.send_due_packets(cx);
         Ok(())
     }
 
@@ -83,6 +83,7 @@ impl Member {
             return;
         }
         let records = self.replica.begin_write();
+        // These records count towards the next checkpoint.
         let state = self.is_checkpoint_due(common).then(|| self.begin_checkpoint(common));
         self.journal_state = JournalState::Writing;
         self.volume.on_write(records.encoded.len());

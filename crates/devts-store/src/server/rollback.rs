@@ -265,7 +265,7 @@ impl Member {
     pub(super) fn is_stalled(&self, disk: DiskId, now: Duration) -> bool {
         self.abstains(disk, now)
             || if disk == self.known.me {
-                self.is_journal_full() || self.may_disk_hang(now) || self.replica.is_missing_commits()
+                self.is_silent(now) || self.replica.is_missing_commits()
             } else {
                 self.reports.exchanges.get(&disk).is_some_and(|exchange| now < exchange.stalled_until)
             }

@@ -12,26 +12,27 @@ use devts::errors::SendError;
 const LOG_TARGET: &str = "devts_nodes::store::server::apply";
 
 impl Member {
-    /// Returns whether the disk is full or hung. The node then sends nothing, so that another one is elected.
-    pub(super) fn is_silent(&self, cx: &Cx) -> bool {
-        match self.journal_state {
-            JournalState::Idle => false,
-            JournalState::Writing => self.latency.may_hang(cx.now()),
-            JournalState::Full => true,
-        }
+    /// Returns whether the disk is full or hung. The node then neither leads nor follows, so that its peers
+    /// elect another one.
+    pub(super) fn is_silent(&self, now: Duration) -> bool {
+        self.is_journal_full() || self.may_disk_hang(now)
     }
 
     /// Returns whether a leader sends new entries now, instead of gathering them for its next write.
-    pub(super) fn may_replicate(&mut self, cx: &Cx) -> bool {
-        self.journal_state == JournalState::Idle || (!self.is_silent(cx) && self.replication.may_start(cx))
+    pub(super) fn poll_replication(&mut self, cx: &Cx) -> bool {
+        if self.journal_state == JournalState::Idle {
+            return true;
+        }
+        let now = cx.now();
+        !self.is_silent(now) && !self.abdication.is_pausing(now) && self.replication.poll_start(cx)
     }
 
     /// Sends the packets that need not wait any longer.
-    pub(super) fn send_packets(&mut self, cx: &mut Cx) {
-        if !self.replica.has_packets() || self.is_silent(cx) {
+    pub(super) fn send_due_packets(&mut self, cx: &mut Cx) {
+        if !self.replica.has_packets() || self.is_silent(cx.now()) {
             return;
         }
-        if !self.replica.has_unsent_entries() || self.may_replicate(cx) {
+        if !self.replica.has_unsent_entries() || self.poll_replication(cx) {
             self.flush_packets(cx);
         }
     }
@@ -49,7 +50,7 @@ impl Member {
     /// after another.
     pub(super) fn respond_during_write(&mut self, cx: &mut Cx) {
         if self.journal_state == JournalState::Writing
-            && self.latency.is_heartbeat_due(cx.now())
+            && self.latency.is_response_due(cx.now())
             && let Some((leader, response)) = self.replica.response_during_write()
         {
             self.send(leader, response, cx);

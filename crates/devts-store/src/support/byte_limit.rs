@@ -32,9 +32,10 @@ impl ByteLimit {
         self.0
     }
 
-    /// Takes a call that has ended. One that was in time never lowers the limit, because it may have been alone.
+    /// Takes a call that has ended. One that was in time never lowers the limit, because it may have been
+    /// alone.
     pub(crate) fn on_end(&mut self, flight: Flight, now: Duration) {
-        let aim = flight.timeout / 6;
+        let aim = flight.timeout / 6; // a margin below that quarter
         let latency = now.saturating_sub(flight.sent_at);
         let fitting = (flight.bytes as f64 * aim.div_duration_f64(latency)) as usize;
         let least = if latency > aim && flight.bytes > MIN { MIN } else { self.0 };

@@ -4,6 +4,7 @@ use crate::disk_machine::{Instance, add_costly, directory, leader, set_sync_time
 use crate::hosts::{SECOND, with_hosts};
 use crate::load::{Calls, Outcome, offer};
 use crate::logs;
+use crate::overload::outcome;
 use devts::Result;
 use devts::sim::host::Rng;
 use devts::sim::{Fault, Machine, World};
@@ -49,6 +50,24 @@ fn leader_with_a_slow_disk_hands_over() {
             assert!(after <= 2 * before, "{after:?} instead of {before:?} with fsyncs of {millis} ms");
             assert_eq!(nodes[slow].gauge("devts_store_slow").await, 1);
             assert!(nodes[slow].problem().await.is_some());
+            Ok(())
+        });
+    }
+}
+
+/// The leader is too slow for an orderly succession, and always has new entries to send.
+#[test]
+fn busy_leader_with_a_slow_disk_does_not_defeat_its_successor() {
+    for seed in 0..3 {
+        with_hosts(seed, async |world, hosts| {
+            let (nodes, slow) = start(world, &hosts[..3]).await?;
+            let writer = &nodes[(slow + 1) % 3];
+            let term = writer.gauge("devts_store_term").await;
+            hosts.iter().for_each(|host| set_sync_time(host, 30));
+            set_sync_time(&hosts[slow], 700);
+            let write = async |_| outcome(writer.store.put("key", "value").await);
+            offer(world, &[(50, 30)], write).await;
+            assert_eq!(writer.gauge("devts_store_term").await, term + 1);
             Ok(())
         });
     }

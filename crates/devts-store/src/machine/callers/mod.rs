@@ -232,9 +232,10 @@ impl Callers {
         last: Option<u64>,
     ) {
         let Some(calls) = self.sent.on_response(batch, appended, last) else { return };
+        // The reason of a refusal outlasts the responses to the batches that have overlapped with it.
+        let keeps_reason = refused.is_none() && (self.is_paused || !calls.is_empty());
         self.is_paused |= last.is_none() || refused.is_some();
-        // Commands that return without a reason have followed a refused batch, whose reason still holds.
-        if refused.is_some() || calls.is_empty() {
+        if !keeps_reason {
             self.refused = refused;
         }
         self.requeue(calls);

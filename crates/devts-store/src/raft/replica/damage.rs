@@ -45,8 +45,8 @@ impl Replica {
     /// disk has lost entries.
     pub(super) fn on_append_response(&mut self, from: DiskId, round: Round, last: Position) {
         self.record_echo(from, round);
-        let confirmed = self.confirmed.entry(from).or_default();
-        *confirmed = round.max(*confirmed);
+        let responded = self.responded.entry(from).or_default();
+        *responded = round.max(*responded);
         if self.is_leader() && round.term == self.term() {
             self.track_lagging(from, round, last);
         }

@@ -90,7 +90,7 @@ impl Replica {
     /// Sends a message to one peer, unless it is a catch-up that the peer does not need now.
     fn send(&mut self, to: DiskId, message: &Message) {
         if let Message::AppendEntriesCall { entries, .. } = message {
-            let echoed = self.confirmed.get(&to).copied().unwrap_or_default();
+            let echoed = self.responded.get(&to).copied().unwrap_or_default();
             // An append without entries is no retransmission: it makes the follower drop a conflicting entry.
             let is_in_flight = !entries.is_empty()
                 && self.broadcasts.is_in_flight(from_core(entries.prev_position()), echoed);
@@ -110,7 +110,7 @@ impl Replica {
     pub(super) fn start_catch_up(&mut self, to: DiskId) -> bool {
         let term = self.raft.current_term().get();
         let last = self.catch_up_rounds.get(&to).copied().unwrap_or_default();
-        let is_answered = last.term < term || self.confirmed.get(&to).is_some_and(|echoed| *echoed >= last);
+        let is_answered = last.term < term || self.responded.get(&to).is_some_and(|echoed| *echoed >= last);
         if is_answered {
             self.round += 1;
             self.catch_up_rounds.insert(to, Round { term, number: self.round });

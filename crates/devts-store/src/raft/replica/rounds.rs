@@ -3,6 +3,7 @@
 use super::{Replica, Round};
 use crate::raft::message::{Echo, Ping, Witness};
 use crate::storage::record::DiskId;
+use devts_proto::sorted::SortedMap;
 use std::collections::BTreeSet;
 
 impl Replica {
@@ -62,11 +63,17 @@ impl Replica {
     /// No later leader can have been elected before that round started: its election quorum would overlap
     /// with this one, and the common voter would have rejected our term.
     pub(crate) fn confirmed_round(&self) -> u64 {
-        if !self.is_leader() {
-            return 0;
-        }
+        if self.is_leader() { self.round_of_quorum(&self.echoed) } else { 0 }
+    }
+
+    /// Returns the highest round of an append that a quorum has responded to. A ping can overtake appends.
+    pub(crate) fn responded_round(&self) -> u64 {
+        self.round_of_quorum(&self.responded)
+    }
+
+    fn round_of_quorum(&self, rounds: &SortedMap<DiskId, Round>) -> u64 {
         let term = self.term();
-        let round = |id: &noraft::NodeId| match self.echoed.get(&id.get()) {
+        let round = |id: &noraft::NodeId| match rounds.get(&id.get()) {
             _ if id.get() == self.me => u64::MAX,
             Some(round) if round.term == term => round.number,
             _ => 0,
@@ -83,7 +90,7 @@ impl Replica {
     }
 
     /// Returns whether a follower has responded to an append of `round` or a later one in this term.
-    pub(in crate::raft) fn has_echoed(&self, disk: DiskId, round: u64) -> bool {
-        self.confirmed.get(&disk).is_some_and(|echoed| *echoed >= Round { term: self.term(), number: round })
+    pub(in crate::raft) fn has_responded(&self, disk: DiskId, round: u64) -> bool {
+        self.responded.get(&disk).is_some_and(|echoed| *echoed >= Round { term: self.term(), number: round })
     }
 }

@@ -82,7 +82,7 @@ impl Server {
     ) -> BatchResponse {
         let last = self.phase.member().and_then(|member| member.last_forwarded.get(&cx.from()));
         if last != Some(&(batch.term, after)) {
-            batch.values.clear();
+            batch.values.clear(); // the response then returns all commands to the sender
         }
         self.on_commands(batch, cx)
     }
@@ -169,9 +169,9 @@ impl Member {
             Sendable::Nothing => false,
             Sendable::EmptyBatch => return Some(Vec::new()),
             _ if callers.is_gathering() => false,
-            Sendable::Commands => !self.replica.is_leader() || self.may_replicate(cx),
+            Sendable::Commands => !self.replica.is_leader() || self.poll_replication(cx),
             Sendable::NextCommands => {
-                self.known.members.supports(leader, Revision::OVERLAPPING) && common.forwarding.may_start(cx)
+                self.known.members.supports(leader, Revision::OVERLAPPING) && common.forwarding.poll_start(cx)
             }
         };
         is_due.then(|| self.admit_calls(common, cx)).filter(|calls| !calls.is_empty())

@@ -144,7 +144,7 @@ impl Server {
         let leader = self.leader(cx.id()).map(|node| Leader { node, term: self.term() });
         let unconfirmed = &mut self.common.reads.unconfirmed;
         unconfirmed.set_leader(leader);
-        let Some(leader) = leader.filter(|_| unconfirmed.is_request_due(cx)) else { return };
+        let Some(leader) = leader.filter(|_| unconfirmed.poll_request(cx)) else { return };
         let request = unconfirmed.begin_request(cx.now());
         if leader.node == cx.id() {
             self.begin_round(Requester::ThisNode(request), cx);
@@ -191,7 +191,7 @@ impl Server {
                 return devts::traces::untraced(|| cx.handle().post(resume));
             }
         }
-        if has_local_readers {
+        if has_local_readers && !self.is_superseded() {
             self.common.machine.lend(applied, cx);
         }
     }

@@ -100,9 +100,10 @@ impl Server {
         };
         member.replica.broadcast_commit(); // the peer has to apply the index
         // A silent leader could not send that commit index.
-        if follower.is_some_and(|follower| member.replica.is_confirmed_by(follower)) && !member.is_silent(cx)
+        if follower.is_some_and(|follower| member.replica.is_confirmed_by(follower))
+            && !member.is_silent(cx.now())
         {
-            member.send_packets(cx);
+            member.send_due_packets(cx);
             reply.send(ClientResponse::Read(member.replica.read_index()));
         } else {
             self.begin_round(Requester::Peer(reply), cx);
@@ -115,7 +116,7 @@ impl Server {
             return reads.respond(requester, None, cx);
         };
         let round = member.ping_voters(cx).unwrap_or_else(|| member.replica.begin_round());
-        member.send_packets(cx);
+        member.send_due_packets(cx);
         let replica = &member.replica;
         let waiter = Waiter { term: replica.term(), round, index: replica.read_index(), requester };
         reads.rounds.waiters.push_back(waiter);
@@ -140,18 +141,23 @@ impl Server {
 impl Member {
     /// A node that abstains may have forgotten a later term.
     pub(super) fn may_witness(&self, cx: &Cx) -> bool {
-        !self.known.rollback.is_abstaining() && !self.is_silent(cx)
+        !self.known.rollback.is_abstaining() && !self.is_silent(cx.now())
     }
 
-    /// Starts a round and returns its number, or returns `None` if that takes a heartbeat.
+    /// Starts a round and returns its number, or returns `None` if that takes a heartbeat. A voter that
+    /// abstains responds only to those, which make it adopt the term that it has forgotten.
     fn ping_voters(&mut self, cx: &mut Cx) -> Option<u64> {
+        let now = cx.now();
         let members = &self.known.members;
-        let voters = Vec::from_iter(self.replica.other_voters().filter_map(|disk| members.node(disk)));
-        if self.is_silent(cx) || !voters.iter().all(|node| members.supports(*node, Revision::OVERLAPPING)) {
+        let voters = self.replica.other_voters().filter_map(|disk| Some((disk, members.node(disk)?)));
+        let voters = Vec::from_iter(voters);
+        let echoes =
+            |&(disk, node): &_| members.supports(node, Revision::OVERLAPPING) && !self.abstains(disk, now);
+        if self.is_silent(now) || !voters.iter().all(echoes) {
             return None;
         }
         let ping = self.replica.ping()?;
-        voters.into_iter().for_each(|node| _ = cx.send(node, ping));
+        voters.into_iter().for_each(|(_, node)| _ = cx.send(node, ping));
         Some(ping.round)
     }
 }

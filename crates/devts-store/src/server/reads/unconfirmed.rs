@@ -72,7 +72,7 @@ impl Unconfirmed {
     }
 
     /// Returns whether a request is due. If not, that takes a read, a response, a tick or a scheduled turn.
-    pub(super) fn is_request_due(&mut self, cx: &Cx) -> bool {
+    pub(super) fn poll_request(&mut self, cx: &Cx) -> bool {
         let requests = &mut self.requests;
         if requests.is_paused || self.reads.back().is_none_or(|(number, _)| *number <= requests.last_read) {
             return false;
@@ -80,7 +80,7 @@ impl Unconfirmed {
         match Arc::strong_count(&requests.in_flight) - 1 {
             0 => true,
             MAX_IN_FLIGHT.. => false,
-            _ => requests.overlap.may_start(cx),
+            _ => requests.overlap.poll_start(cx),
         }
     }
 

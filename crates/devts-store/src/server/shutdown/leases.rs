@@ -63,6 +63,7 @@ impl Member {
             return;
         }
         let journal = journal.clone();
+        // No turn will end this write or the one before it, so the replica counts neither as durable.
         let records = self.replica.begin_write();
         if unblock_disk(cx, move || write(&journal, records, None)).await.is_ok() {
             for (to, packet) in self.replica.final_appends() {
