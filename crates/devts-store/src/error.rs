@@ -44,8 +44,9 @@ pub enum StoreError {
     /// be retried.
     ///
     /// Commands wait while the state machine has work for an eighth of their timeout, and writes to the map
-    /// while 1 024 are uncommitted or 192 are being forwarded. Both also wait while 8 MiB are in flight, or less
-    /// on a slow disk or link. Reads wait for the closures of earlier reads. Lease operations are exempt.
+    /// while 1 024 are uncommitted or 192 are being forwarded. Both also wait while 8 MiB are in flight, or
+    /// less on a slow disk or link. Reads wait for the closures of earlier reads. Lease operations are
+    /// exempt.
     ///
     /// A call waits for at least three quarters of its timeout, but only for a tenth while an overload lasts.
     Busy,

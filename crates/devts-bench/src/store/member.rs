@@ -106,7 +106,7 @@ impl Member {
                 _ = black_box(store.read_local(|count| count.0).await?)
             }
             (Member::Machine(store), Call::Read) => _ = store.read(|count| count.0).await?,
-            (Member::DiskMachine(store), Call::Read) => _ = store.barrier().await?,
+            (Member::DiskMachine(store), Call::Read) => store.barrier().await?,
             (Member::Map(store), Call::Read) => _ = store.get(&caller.to_string()).await?,
             _ => return Err("this side has no such read".into()),
         }

@@ -1,4 +1,5 @@
-//! Measures a three-process `Store`: its [`commits`], its [`reads`], and its [`waits`] for slow disks and links.
+//! Measures a three-process `Store`: its [`commits`], its [`reads`], and its [`waits`] for slow disks and
+//! links.
 //!
 //! Each side has its own three processes, which are idle while another side is measured.
 

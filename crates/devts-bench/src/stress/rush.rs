@@ -88,7 +88,8 @@ impl Rush<'_> {
     }
 }
 
-/// Returns how long the fastest engine has taken per call. On a busy host, a sleep lasts longer than requested.
+/// Returns how long the fastest engine has taken per call. On a busy host, a sleep lasts longer than
+/// requested.
 fn measured_cost(cluster: &Cluster) -> Duration {
     let probes = cluster.members.iter().filter_map(|member| member.probes.last());
     probes.filter_map(|(_, probe)| probe.time_per_call).min().unwrap_or_default()

@@ -79,8 +79,8 @@ const ROUND_TRIP_MARGIN: Duration = Duration::from_secs(2);
 /// # Errors
 ///
 /// Requests fail in the same ways as [`Cluster::request`]. [`RequestError::Remote`] contains the text of a
-/// [`StoreError`], followed by an error code. A call that an overload refuses gets [`RequestError::Busy`]. Use
-/// [`RemoteStore::may_have_happened`] to find out whether a failed write can be retried.
+/// [`StoreError`], followed by an error code. A call that an overload refuses gets [`RequestError::Busy`].
+/// Use [`RemoteStore::may_have_happened`] to find out whether a failed write can be retried.
 ///
 /// # Cancel safety
 ///

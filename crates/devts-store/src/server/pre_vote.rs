@@ -134,8 +134,7 @@ impl Server {
     /// than a candidate whose log ends at `last`.
     pub(crate) fn should_lead(&self, last: Position, now: Duration) -> bool {
         self.phase.member().is_some_and(|member| {
-            !member.is_journal_full()
-                && !member.may_disk_hang(now)
+            !member.is_silent(now)
                 && member.is_quorum_present()
                 && member.replica.voters().voters.contains(&member.known.me)
                 && member.replica.last() > last

@@ -8,6 +8,7 @@ use crate::storage::journal::JournalState;
 use crate::storage::record::DiskId;
 use crate::support::logging::warn_throttled;
 use devts::errors::SendError;
+use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::apply";
 
@@ -46,8 +47,8 @@ impl Member {
         self.send_all(packets, cx);
     }
 
-    /// Keeps a follower's responses flowing during a slow write. Otherwise slow disks would cause one election
-    /// after another.
+    /// Keeps a follower's responses flowing during a slow write. Otherwise slow disks would cause one
+    /// election after another.
     pub(super) fn respond_during_write(&mut self, cx: &mut Cx) {
         if self.journal_state == JournalState::Writing
             && self.latency.is_response_due(cx.now())

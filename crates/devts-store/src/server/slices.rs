@@ -39,7 +39,8 @@ impl Slices {
         Slice { pause, end: now + (pause * SHARE).clamp(shortest, MAX_SLICE) }
     }
 
-    /// Ends a slice that has left work. The caller must schedule a turn that calls [`resume`](Slices::resume).
+    /// Ends a slice that has left work. The caller must schedule a turn that calls
+    /// [`resume`](Slices::resume).
     pub(super) fn pause(&mut self, now: Duration) {
         *self = Slices { ended_at: Some(now), is_paused: true };
     }

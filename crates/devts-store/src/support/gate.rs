@@ -1,7 +1,7 @@
 //! Limits the calls that a client has in flight, and lets further ones wait in arrival order.
 //!
-//! Here they can still be refused without any effect. If they polled their receiver instead, the retries would
-//! add to its load, and would leave no capacity for the requests of leases, elections and the status.
+//! Here they can still be refused without any effect. If they polled their receiver instead, the retries
+//! would add to its load, and would leave no capacity for the requests of leases, elections and the status.
 
 use super::byte_limit::{ByteLimit, Flight};
 use super::overload::{Excess, report_refusals};

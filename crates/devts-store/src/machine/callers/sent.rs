@@ -10,9 +10,9 @@
 //!   that request had ended.
 //!
 //! A further batch is appended only if the leader of its term has appended all earlier commands. Either this
-//! node knows that, or the batch names the command that it must follow. The applied commands are then a prefix
-//! of the sent ones, and the rest can be resent in order. A call that times out no longer holds back later
-//! ones: by the same invariants, its command precedes them or is lost.
+//! node knows that, or the batch names the command that it must follow. The applied commands are then a
+//! prefix of the sent ones, and the rest can be resent in order. A call that times out no longer holds back
+//! later ones: by the same invariants, its command precedes them or is lost.
 
 use super::call::Call;
 use super::window::Load;
@@ -81,7 +81,8 @@ pub(super) struct Sent {
     series: u64,
     /// The number of batches of this series that wait for their response. Those can arrive in any order.
     in_flight: usize,
-    /// The id of the last command that was sent. `None` after a refusal or a loss, which no batch may overlap.
+    /// The id of the last command that was sent. `None` after a refusal or a loss, which no batch may
+    /// overlap.
     last_id: Option<u64>,
 }
 

@@ -1,8 +1,8 @@
 //! The side effects that a replica requests: records to write, packets to send, and entries to apply.
 //!
-//! The caller may ask for packets and [`Effects`] at any time, also during a write, and gets only what is safe
-//! then. A vote or an acknowledgement is a *promise* that must survive a crash of its sender, so it waits for
-//! all records before it. An append promises nothing, and waits only for the term and the vote.
+//! The caller may ask for packets and [`Effects`] at any time, also during a write, and gets only what is
+//! safe then. A vote or an acknowledgement is a *promise* that must survive a crash of its sender, so it
+//! waits for all records before it. An append promises nothing, and waits only for the term and the vote.
 //!
 //! `docs/internals/store.md` has the argument for safety, under "What waits for the disk".
 

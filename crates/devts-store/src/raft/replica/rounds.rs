@@ -7,8 +7,8 @@ use devts_proto::sorted::SortedMap;
 use std::collections::BTreeSet;
 
 impl Replica {
-    /// Returns the index that a read must see (ReadIndex). The replica must be [ready](Replica::is_ready), and
-    /// the index is valid once a quorum has confirmed that it still led after the read had started.
+    /// Returns the index that a read must see (ReadIndex). The replica must be [ready](Replica::is_ready),
+    /// and the index is valid once a quorum has confirmed that it still led after the read had started.
     pub(crate) fn read_index(&self) -> u64 {
         self.durable_commit()
     }

@@ -186,8 +186,8 @@ impl Judge {
         }
     }
 
-    /// A busy processor lifts the average, which would hide a slow disk of a peer. The fastest write alone may
-    /// be a small one among large ones, which would make a healthy peer look slow.
+    /// A busy processor lifts the average, which would hide a slow disk of a peer. The fastest write alone
+    /// may be a small one among large ones, which would make a healthy peer look slow.
     fn write_time(&self) -> Option<Duration> {
         let average = self.average_write?;
         Some(self.fastest_write.unwrap_or(average).clamp(average / 2, average))

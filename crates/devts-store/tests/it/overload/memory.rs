@@ -9,6 +9,7 @@ use devts::Result;
 use devts::sim::{self, Fault, Shared, World};
 use devts_store::internal::urgent;
 use devts_store::{At, Machine, Store, StoreHandle};
+use futures_channel::oneshot;
 use futures_util::future::{join, try_join_all};
 use serde::{Deserialize, Serialize};
 
@@ -110,7 +111,13 @@ fn excess_of_reads_is_refused() {
 
 #[test]
 fn excess_of_local_reads_is_refused() {
-    check(0, 2, async |store| outcome(store.read_local(costly_read).await));
+    check(0, 2, async |store| {
+        // The closure can run in the caller's task, which must therefore share the processor of the node.
+        let reader = store.clone();
+        let (sender, read) = oneshot::channel();
+        store.node().spawn(async move { _ = sender.send(reader.read_local(costly_read).await) });
+        outcome(read.await.unwrap())
+    });
 }
 
 #[test]

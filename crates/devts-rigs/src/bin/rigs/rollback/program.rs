@@ -86,7 +86,7 @@ impl Program {
             }
             ["lead"] => self.notes.take_leadership().await?,
             ["add", text] => {
-                self.notes.put("last", text.to_owned()).await?;
+                self.notes.put("last", text).await?;
                 self.notes.apply(text.into()).await?;
             }
             ["find", text] => self.find(text).await?,
