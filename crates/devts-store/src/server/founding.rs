@@ -138,12 +138,15 @@ impl Blank {
 }
 
 impl Member {
+    pub(super) fn has_had_leader(&self) -> bool {
+        self.replica.last().term > 0
+    }
+
     /// Returns whether this node should give up its store for that of `others`, and can do so now.
     pub(super) fn should_yield_to(&self, others: &BTreeSet<DiskId>) -> bool {
-        let has_had_leader = self.replica.last().term > 0;
         let is_writing = self.journal_state != JournalState::Idle || self.writes_checkpoint;
         let founders = self.replica.founders();
-        !has_had_leader
+        !self.has_had_leader()
             && !is_writing
             && founders != others
             && new_store_yields_to(founders, others, &self.known.members.of_store(others))

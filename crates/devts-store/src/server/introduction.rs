@@ -63,11 +63,14 @@ impl Member {
         // Suspended votes do not count, or a node would give up the backup of a recovery to rejoin the lost
         // store.
         let can_serve = self.can_quorum_vote(cx.now()) && !self.known.is_superseded();
+        // A restored log starts at a high index. That must supersede no other store while this one may still
+        // be given up.
+        let index = if self.has_had_leader() { self.replica.applied() } else { 0 };
         Hello {
             disk: self.known.me,
             founders: if self.has_joined_store { self.replica.founders().clone() } else { BTreeSet::new() },
             blank: BTreeSet::new(),
-            serving_index: can_serve.then(|| self.replica.applied()),
+            serving_index: can_serve.then_some(index),
             wants_response,
         }
     }
