@@ -22,6 +22,8 @@ const PAUSED: Duration = Duration::from_millis(250);
 #[derive(Debug, Default)]
 pub(crate) struct DiskLatency {
     started: Duration,
+    /// The size of the current write.
+    bytes: usize,
     /// The time that the large entries of the current write add to the hang threshold.
     extra_time: Duration,
     /// The duration of the last write.
@@ -33,11 +35,16 @@ pub(crate) struct DiskLatency {
 }
 
 impl DiskLatency {
-    pub(crate) fn begin(&mut self, now: Duration, extra_time: Duration) {
+    pub(crate) fn begin(&mut self, now: Duration, bytes: usize, extra_time: Duration) {
+        self.bytes = bytes;
         self.started = now;
         self.extra_time = extra_time;
         self.observed = now;
         self.next = now + HEARTBEAT;
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// Excludes a pause of the process from the duration of the current write. A pause says nothing about the

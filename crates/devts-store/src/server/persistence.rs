@@ -87,7 +87,7 @@ impl Member {
         let state = self.is_checkpoint_due(common).then(|| self.begin_checkpoint(common));
         self.journal_state = JournalState::Writing;
         self.volume.on_write(records.encoded.len());
-        self.latency.begin(cx.now(), self.replica.extra_time_for_write(&records));
+        self.latency.begin(cx.now(), records.encoded.len(), self.replica.extra_time_for_write(&records));
         let journal = self.journal.clone();
         let written = unblock_disk(cx, move || write(&journal, records, state));
         self.journal_write = Polled::start(cx, written, Server::poll_journal_write);
@@ -117,7 +117,7 @@ impl Member {
             self.replication.on_completed(time);
             // A node that catches up writes far more at once than its peers.
             if common.readiness.has_caught_up() && !self.replica.is_missing_commits() {
-                self.judge.on_write(time);
+                self.judge.on_write(time, self.latency.bytes());
             }
         }
         self.journal_state = JournalState::Idle;

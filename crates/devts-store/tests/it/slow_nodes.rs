@@ -4,7 +4,6 @@ use crate::disk_machine::{Instance, add_costly, directory, leader, set_sync_time
 use crate::hosts::{SECOND, with_hosts};
 use crate::load::{Calls, Outcome, offer};
 use crate::logs;
-use crate::overload::outcome;
 use devts::Result;
 use devts::sim::host::Rng;
 use devts::sim::{Fault, Machine, World};
@@ -64,9 +63,9 @@ fn busy_leader_with_a_slow_disk_does_not_defeat_its_successor() {
             let writer = &nodes[(slow + 1) % 3];
             let term = writer.gauge("devts_store_term").await;
             hosts.iter().for_each(|host| set_sync_time(host, 30));
-            set_sync_time(&hosts[slow], 700);
-            let write = async |_| outcome(writer.store.put("key", "value").await);
-            offer(world, &[(50, 30)], write).await;
+            set_sync_time(&hosts[slow], 1500);
+            let write = async |_| add_costly(&nodes[slow].store).await;
+            offer(world, &[(40, 30)], write).await;
             assert_eq!(writer.gauge("devts_store_term").await, term + 1);
             Ok(())
         });

@@ -27,6 +27,9 @@ const NOTICEABLE: Duration = Duration::from_millis(15);
 /// counts as up to three.
 const SLOW_FOR: Duration = Duration::from_secs(6);
 const SLOW_WRITES: u32 = 5;
+/// A larger write is judged by its time for this many bytes. Each node forms its own group commits, and near
+/// the limit of equal disks, those of one node can be many times larger.
+const COMPARED_BYTES: usize = 256 << 10;
 const SLOW_SUSPENSION: Duration = Duration::from_secs(30);
 
 /// A node that has had work but no progress for this long stops reporting its progress. Replicas that wait
@@ -193,7 +196,8 @@ impl Judge {
         Some(self.fastest_write.unwrap_or(average).clamp(average / 2, average))
     }
 
-    pub(crate) fn on_write(&mut self, time: Duration) {
+    pub(crate) fn on_write(&mut self, time: Duration, bytes: usize) {
+        let time = time / bytes.div_ceil(COMPARED_BYTES).max(1) as u32;
         self.average_write = Some(self.average_write.map_or(time, |average| (average * 3 + time) / 4));
         let writes = self.writes.get_or_insert(Writes { count: 0, fastest: time });
         *writes = Writes { count: writes.count.saturating_add(1), fastest: writes.fastest.min(time) };

@@ -14,7 +14,7 @@ fn seconds_with(verdict: Verdict, last: impl Fn(u64) -> u64, nodes: [Behaviour<'
         let now = Duration::from_secs(second);
         for (judge, node) in judges.iter_mut().zip(nodes) {
             let (applied, write) = node(second);
-            write.into_iter().for_each(|millis| judge.on_write(Duration::from_millis(millis)));
+            write.into_iter().for_each(|millis| judge.on_write(Duration::from_millis(millis), 100));
             judge.observe(
                 Observation { applied, committed: last(second), has_work: applied < last(second) },
                 now,
@@ -119,7 +119,7 @@ fn disk_is_not_slow_if_that_is_noise_or_goes_unnoticed_or_a_quorum_is_no_faster(
 fn noise_counts_only_half_in_the_write_time_that_peers_compare_with() {
     let reported = |millis: [u64; 2]| {
         let mut judge = Judge::default();
-        millis.map(Duration::from_millis).into_iter().for_each(|time| judge.on_write(time));
+        millis.map(Duration::from_millis).into_iter().for_each(|time| judge.on_write(time, 100));
         judge.take_writes();
         judge.measurements(Duration::ZERO).write_time.unwrap().as_millis()
     };
