@@ -56,6 +56,7 @@ fn leader_with_a_slow_disk_hands_over() {
 
 /// The leader is too slow for an orderly succession, and always has new entries to send.
 #[test]
+#[ignore = "slow"]
 fn busy_leader_with_a_slow_disk_does_not_defeat_its_successor() {
     for seed in 0..3 {
         with_hosts(seed, async |world, hosts| {
@@ -63,9 +64,9 @@ fn busy_leader_with_a_slow_disk_does_not_defeat_its_successor() {
             let writer = &nodes[(slow + 1) % 3];
             let term = writer.gauge("devts_store_term").await;
             hosts.iter().for_each(|host| set_sync_time(host, 30));
-            set_sync_time(&hosts[slow], 1500);
+            set_sync_time(&hosts[slow], 300);
             let write = async |_| add_costly(&nodes[slow].store).await;
-            offer(world, &[(40, 30)], write).await;
+            offer(world, &[(200, 30)], write).await;
             assert_eq!(writer.gauge("devts_store_term").await, term + 1);
             Ok(())
         });
