@@ -496,7 +496,7 @@ TESTED = [
      "a store acknowledges what a power loss can take from its disks",
      "DEVTS_SIM_RUNS=1000 -p devts-store --test quick reads_and_writes_are_linearizable"),
     ("vote-not-stored", f"{STORE}/raft/replica/messages.rs",
-     "        if voted {", "        if voted && self.voters().voters.is_empty() {",
+     "self.raft.voted_for().map(|id| id.get());", "None;",
      "a disk forgets its vote, and votes twice in one term",
      "DEVTS_SIM_RUNS=1000 -p devts-store --lib replicas_agree"),
     ("read-joins-earlier-request", f"{STORE}/server/reads/unconfirmed.rs",

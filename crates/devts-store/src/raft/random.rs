@@ -1,5 +1,5 @@
 //! A randomized test of `Replica` without the node around it. Messages are lost, duplicated and delayed,
-//! fsyncs are slow, hosts lose power between any two steps, and the voters change.
+//! fsyncs are slow, hosts freeze or lose power between any two steps, and the voters change.
 //!
 //! It checks that all replicas apply the same writes, that each term has at most one leader, that a read
 //! reflects every entry that was applied anywhere before it, and that no replica is ahead of its disk in what
@@ -47,6 +47,8 @@ struct World {
     /// One side of a network partition.
     partition: BTreeSet<DiskId>,
     slow_disks: BTreeSet<DiskId>,
+    /// These hosts neither act nor receive, so a leader among them does not notice its successor.
+    frozen: BTreeSet<DiskId>,
     history: History,
     now: Duration,
 }
@@ -61,6 +63,7 @@ impl World {
             network: VecDeque::new(),
             partition: BTreeSet::new(),
             slow_disks: BTreeSet::new(),
+            frozen: BTreeSet::new(),
             history: History::default(),
             now: Duration::ZERO,
         }
@@ -117,20 +120,18 @@ impl World {
         if self.below(30) > 0 {
             self.network.remove(at);
         }
-        if self.below(20) > 0 && self.partition.contains(&from) == self.partition.contains(&to) {
+        let is_linked = self.partition.contains(&from) == self.partition.contains(&to);
+        if self.below(20) > 0 && is_linked && !self.frozen.contains(&to) {
             self.receive(from, to, message);
             self.advance(to);
         }
     }
 
     fn receive(&mut self, from: DiskId, to: DiskId, message: Message) {
-        let Some(replica) = &mut self.hosts[to as usize].replica else { return };
+        let host = &mut self.hosts[to as usize];
+        let Some(replica) = &mut host.replica else { return };
         match message {
-            Message::Raft(packet) => {
-                if replica.receive(packet).expect("committed entries never conflict").is_some() {
-                    self.history.check_map(replica);
-                }
-            }
+            Message::Raft(packet) => host.receive(packet, &mut self.history),
             Message::Ping(ping) => {
                 replica.echo(ping).into_iter().for_each(|echo| self.send(to, from, Message::Echo(echo)));
             }
@@ -148,7 +149,7 @@ impl World {
         let random = self.rng.next_u64();
         let host = &mut self.hosts[id as usize];
         let is_writing = host.is_writing();
-        let Some(replica) = &mut host.replica else { return };
+        let Some(replica) = host.replica.as_mut().filter(|_| !self.frozen.contains(&id)) else { return };
         match kind {
             0..18 if replica.is_leader() || random.is_multiple_of(60) => replica.on_timeout(),
             0..18 if is_writing => {
@@ -156,7 +157,7 @@ impl World {
                 self.send_packets(response);
             }
             18..34 if replica.is_ready() => _ = replica.propose(write(random, self.history.seen()).into()),
-            34..46 => self.read(id, random),
+            34..46 => self.read(id, 1 + random % HOSTS),
             46.. if replica.is_ready() && replica.is_config_stable() => {
                 replica.propose_config(&change_of(replica.voters().voters, random));
             }
@@ -166,20 +167,28 @@ impl World {
     }
 
     /// A follower asks any node, because a request can arrive long after its receiver has led.
-    fn read(&mut self, id: DiskId, random: u64) {
+    fn read(&mut self, id: DiskId, asked: DiskId) {
+        let uses_heartbeat = self.below(4) == 0;
         let seen = self.history.seen();
         let Host { replica: Some(replica), reads, .. } = &mut self.hosts[id as usize] else { return };
         if !replica.is_ready() {
             let request = replica.witness().map(|follower| Message::Read(follower, seen));
-            return request.into_iter().for_each(|request| self.send(id, 1 + random % HOSTS, request));
+            return request.into_iter().for_each(|request| self.send(id, asked, request));
         }
-        let ping = if random.is_multiple_of(4) { None } else { replica.ping() };
+        let ping = if uses_heartbeat { None } else { replica.ping() };
         let round = ping.map_or_else(|| replica.begin_round(), |ping| ping.round);
         reads.push(Read { term: replica.term(), round, index: replica.read_index(), seen });
         if let Some(ping) = ping {
             for voter in Vec::from_iter(replica.other_voters()) {
                 self.send(id, voter, Message::Ping(ping));
             }
+        }
+    }
+
+    /// All hosts ask those that were frozen for a read index, before these can learn of a later term.
+    fn thaw(&mut self) {
+        for thawed in std::mem::take(&mut self.frozen) {
+            (1..=HOSTS).for_each(|id| self.read(id, thawed));
         }
     }
 
@@ -190,7 +199,9 @@ impl World {
         let host = &mut self.hosts[id as usize];
         match kind {
             0..600 => self.deliver(),
-            600..918 => self.complete_write(id),
+            600..917 => self.complete_write(id),
+            917 if self.frozen.is_empty() && id <= other => self.frozen = [id, other].into(),
+            917 => self.thaw(),
             918 => self.slow_disks = [id, other].into(),
             919 => self.slow_disks.clear(),
             920..970 => (1..=HOSTS).for_each(|id| self.act(id, kind - 920)),

@@ -33,8 +33,9 @@ struct Write {
 #[derive(Default)]
 pub(super) struct Disk {
     journal: Found,
-    /// The term and the log that a restart would find.
+    /// The term, the vote and the log that a restart would find.
     term: u64,
+    vote: Option<DiskId>,
     log: Excerpt,
     /// The files of the retained log. They can have gaps.
     retained: VecDeque<Excerpt>,
@@ -52,6 +53,7 @@ impl Disk {
         }
         let saved = read(self.journal(), None).unwrap().expect("the first write has a state").saved;
         self.term = saved.term;
+        self.vote = saved.vote;
         self.log = Excerpt { after: saved.start, entries: saved.entries };
     }
 
@@ -67,6 +69,9 @@ impl Disk {
     /// terms.
     pub(super) fn check_promise(&self, packet: &Packet) {
         self.check_term(packet.term);
+        if let Body::RequestVoteResponse { granted: true } = packet.body {
+            assert!(packet.term < self.term || self.vote.is_some(), "a vote is granted, but not durable");
+        }
         if let Body::AppendEntriesResponse { last, .. } = packet.body {
             assert!(last.term < self.term || self.holds(last), "{last:?} is acknowledged, but not durable");
         }
@@ -91,6 +96,20 @@ impl Host {
 
     pub(super) fn is_writing(&self) -> bool {
         self.writing.is_some()
+    }
+
+    pub(super) fn receive(&mut self, packet: Packet, history: &mut History) {
+        let Some(replica) = &mut self.replica else { return };
+        let before = replica.committed();
+        if replica.receive(packet).expect("committed entries never conflict").is_some() {
+            history.check_map(replica);
+        }
+        if replica.is_leader() && replica.other_voters().count() > 0 && replica.committed() > before {
+            assert!(
+                replica.committed() <= self.disk.log.last_index(),
+                "a leader commits what it has not written"
+            );
+        }
     }
 
     /// Extends the retained log, and serves the lagging followers from it.
