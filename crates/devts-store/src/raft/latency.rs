@@ -47,6 +47,11 @@ impl DiskLatency {
         self.bytes
     }
 
+    /// Returns for how long the current write has lasted.
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.observed - self.started
+    }
+
     /// Excludes a pause of the process from the duration of the current write. A pause says nothing about the
     /// disk, and counting it would lengthen the election timeout just when the store needs a leader.
     pub(crate) fn observe(&mut self, now: Duration) {
@@ -70,7 +75,7 @@ impl DiskLatency {
     /// Records the end of a write, warns if it was slow, and returns its duration.
     pub(crate) fn end(&mut self, node: &Cluster) -> Duration {
         self.observe(node.now());
-        let latency = self.observed - self.started;
+        let latency = self.elapsed();
         if !self.extra_time.is_zero() {
             return latency; // this write says little about the next one
         }

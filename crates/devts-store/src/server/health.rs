@@ -97,6 +97,7 @@ impl Member {
             peers: self.present_peers().into_iter().filter(counts).filter_map(compared).collect(),
             quorum: quorum_of(voters.len()),
             writes,
+            current_write: (self.journal_state == JournalState::Writing).then(|| self.latency.elapsed()),
             is_starting: !common.readiness.has_caught_up(),
             is_holding: common.machine.callers.longest_wait(cx.now()) >= HOLDING
                 || common.overload.is_overloaded(cx.now()),

@@ -54,6 +54,20 @@ fn leader_with_a_slow_disk_hands_over() {
     }
 }
 
+/// Such a write ends just before the followers would take the disk for hung, and later ones get more time.
+#[test]
+fn leader_whose_writes_take_seconds_hands_over_without_waiting_for_many_of_them() {
+    for millis in [1600, 2500] {
+        with_hosts(1, async |world, hosts| {
+            let (nodes, slow) = start(world, &hosts[..3]).await?;
+            set_sync_time(&hosts[slow], millis);
+            let slowest = balance(world, &[&nodes[(slow + 1) % 3]], 15).await.slowest_from(11);
+            assert!(slowest < SECOND, "{slowest:?} with fsyncs of {millis} ms");
+            Ok(())
+        });
+    }
+}
+
 /// The leader is too slow for an orderly succession, and always has new entries to send.
 #[test]
 #[ignore = "slow"]

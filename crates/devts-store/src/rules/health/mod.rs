@@ -79,6 +79,8 @@ pub(crate) struct Poll {
     pub(crate) quorum: usize,
     /// This node's writes since the previous poll.
     pub(crate) writes: Option<Writes>,
+    /// For how long the write in progress has lasted.
+    pub(crate) current_write: Option<Duration>,
     /// Whether this node has yet to catch up after a start or an outage. That is no fault, so it may return
     /// as soon as it has.
     pub(crate) is_starting: bool,
@@ -291,13 +293,17 @@ impl Judge {
         let voters = poll.peers.iter().filter(|(_, votes)| *votes);
         let mut times = Vec::from_iter(voters.filter_map(|(peer, _)| peer.write_time));
         times.sort_unstable();
+        // After a slow write, the verdict need not wait for the end of an even slower one.
+        let current = poll.current_write.filter(|time| self.slow_writes.is_some() && *time >= WAITING);
+        let writes = poll.writes.or(current.map(|fastest| Writes { count: 1, fastest }));
         // This is how fast the store would commit without this node.
-        let (Some(&of_quorum), Some(writes)) = (times.get(poll.quorum - 1), poll.writes) else { return };
+        let (Some(&of_quorum), Some(writes)) = (times.get(poll.quorum - 1), writes) else { return };
         if writes.fastest <= of_quorum.saturating_mul(FACTOR).max(of_quorum.saturating_add(NOTICEABLE)) {
             self.slow_writes = None;
             return;
         }
-        let (since, count) = self.slow_writes.get_or_insert((now, 0));
+        // The disk was already slow when the first of these writes started.
+        let (since, count) = self.slow_writes.get_or_insert((now.saturating_sub(writes.fastest), 0));
         let weight = writes.fastest.as_secs().min(2) as u32 + 1;
         *count = count.saturating_add(writes.count.saturating_mul(weight));
         if *count >= SLOW_WRITES && now >= *since + SLOW_FOR {

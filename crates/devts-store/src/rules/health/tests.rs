@@ -28,6 +28,7 @@ fn seconds_with(verdict: Verdict, last: impl Fn(u64) -> u64, nodes: [Behaviour<'
                     peers,
                     quorum: 2,
                     writes: judge.take_writes(),
+                    current_write: None,
                     is_starting: false,
                     is_holding: false,
                 };

@@ -110,6 +110,23 @@ fn write_at_a_follower_does_not_wait_for_the_previous_batch() {
     });
 }
 
+/// A new leader refuses batches until it is ready, and the next ones are already on their way by then.
+#[test]
+fn overlapping_batches_keep_their_order_when_one_is_refused() {
+    with_hosts(6, async |world, hosts| {
+        let stores = start(world, &hosts[..3]).await?;
+        slow_down_links(world, hosts);
+        let move_leadership = async {
+            for successor in [1, 0, 1] {
+                world.sleep(SECOND / 2).await;
+                stores[successor].take_leadership().await?;
+            }
+            Ok(())
+        };
+        join(writes(world, &stores[2]), move_leadership).await.1
+    });
+}
+
 /// The commit index of a write to the map would otherwise travel with the next heartbeat.
 #[test]
 fn follower_reads_a_new_key_without_waiting_for_a_heartbeat() {
