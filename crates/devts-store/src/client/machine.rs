@@ -10,7 +10,7 @@ use crate::server::Server;
 use crate::server::reads::read::Freshness::{Any, Linearizable, Monotonic};
 use crate::support::logging::warn_throttled;
 use bytes::Bytes;
-use devts::__private::{ErasedFuture, as_turn};
+use devts::__private::{ErasedFuture, as_turn, yield_to_runtime};
 use devts::Feed;
 use devts::toolkit::FeedSender;
 use futures_channel::oneshot;
@@ -135,6 +135,10 @@ impl Client {
         if let Some(state) = self.lent_state.try_borrow(self.node.now()) {
             // The node may wait for this closure, so the closure must not wait for the node.
             return as_turn(&self.node, || read_state(state.get(), read));
+        }
+        if self.lent_state.was_used() {
+            // Tokio would otherwise let dozens of loans pass before it polls its timers and sockets.
+            yield_to_runtime(&self.node).await;
         }
         self.read_replica(Monotonic, |server| server.machine().read(read)).await?
     }

@@ -14,7 +14,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-const MAX_TIME: Duration = Duration::from_millis(2);
+const MAX_TIME: Duration = Duration::from_micros(500);
 /// Simulated time stands still while a task reads, so the reads are limited too.
 const MAX_READS: u32 = 256;
 
@@ -44,6 +44,11 @@ impl LoanSlot {
         let loan = slot.as_mut().filter(|loan| now < loan.until)?;
         loan.reads_left = loan.reads_left.checked_sub(1)?;
         Some(Borrowed(slot))
+    }
+
+    /// Returns whether tasks have read the state since the node last had it.
+    pub(crate) fn was_used(&self) -> bool {
+        self.0.try_lock().is_ok_and(|slot| slot.as_ref().is_some_and(|loan| loan.reads_left < MAX_READS))
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::api::cluster::Cluster;
 use crate::api::context::Context;
 use crate::api::handle::{NodeHandle, TurnError};
-use crate::node_core::turn::{TurnMarker, marked};
+use crate::node_core::turn::{TurnMarker, marked, yield_now};
 
 /// Fails as [`NodeHandle::with`] would before it queues its closure.
 ///
@@ -28,4 +28,9 @@ pub fn post_turn<N: Send + 'static>(
 /// fails instead.
 pub fn as_turn<T>(node: &Cluster, run: impl FnOnce() -> T) -> T {
     marked(TurnMarker::new(&node.core), run)
+}
+
+/// Yields until the runtime has also polled its timers and I/O.
+pub async fn yield_to_runtime(node: &Cluster) {
+    yield_now(&node.core, true).await;
 }
