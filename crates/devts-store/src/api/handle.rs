@@ -358,6 +358,9 @@ impl<M: Machine> StoreHandle<M> {
     /// The state includes every command that has returned a reply on this node, and goes backwards only
     /// through a restore or a recovery. It may be missing recent commands from other nodes.
     ///
+    /// After a restart, the call waits up to 5 s for a leader, but at most half of its timeout. Without one,
+    /// the state can miss the last commands from before the restart.
+    ///
     /// Frequent reads run in the caller's task, one at a time. The closure can still block the node, so keep
     /// it short.
     ///

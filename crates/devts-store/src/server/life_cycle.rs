@@ -22,6 +22,7 @@ use super::member::{Member, Origin};
 use super::notes::Notes;
 use super::open::{Contents, Opened, explain, open_when_unlocked};
 use super::phase::{Blank, Closure, Fault, Phase};
+use super::reads::restart::Restart;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::placement::Placement;
 use crate::raft::replica::Replica;
@@ -97,6 +98,7 @@ impl Server {
             Contents::Replica { replica, loaded, retained } => {
                 let mut member = Member::new(known, journal, *replica, Origin::Disk(retained), remembered);
                 member.check_end_of_log(cx);
+                member.restart = Restart::new(&member.replica, cx.now());
                 self.enter_member_phase(member, *loaded, cx);
                 return Ok(());
             }

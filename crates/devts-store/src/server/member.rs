@@ -11,6 +11,7 @@ use super::machine::timers::Ticker;
 use super::overlap::Overlap;
 use super::persistence::JournalWrite;
 use super::polled::Polled;
+use super::reads::restart::Restart;
 use super::retention::Retention;
 use super::rollback::Reports;
 use super::slices::Slices;
@@ -41,6 +42,7 @@ pub(super) struct Member {
     pub(super) known: Known,
     pub(super) replica: Replica,
     pub(super) applying: Slices,
+    pub(super) restart: Restart,
 
     pub(super) journal: SharedJournal,
     pub(super) journal_state: JournalState,
@@ -105,6 +107,7 @@ impl Member {
             volume: Volume::new(&replica),
             replica,
             applying: Slices::default(),
+            restart: Restart::default(),
             journal,
             journal_state: JournalState::Idle,
             journal_write: Polled::default(),

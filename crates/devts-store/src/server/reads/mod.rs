@@ -9,6 +9,7 @@
 
 mod queue;
 pub(crate) mod read;
+pub(super) mod restart;
 mod rounds;
 mod unconfirmed;
 
@@ -16,6 +17,7 @@ use super::Server;
 use super::context::Cx;
 use super::slices::Slices;
 use crate::error::StoreError;
+use crate::raft::lateness::TICK;
 use crate::raft::message::{ClientRequest, ClientResponse, Revision, WitnessedRead};
 use crate::support::inbox::{Arrivals, Queued};
 use crate::support::overload::{Excess, Priority, report_refusals};
@@ -39,7 +41,8 @@ const MIN_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Reads {
     unconfirmed: Unconfirmed,
     rounds: Rounds,
-    /// The monotonic reads that wait while the store is superseded. A follower that only lags recovers.
+    /// The monotonic reads that wait after a [`restart`], or while the store is superseded. A follower that
+    /// only lags recovers from that.
     suspended: Vec<Read>,
     urgent: Queue,
     ordinary: Queue,
@@ -110,20 +113,34 @@ impl fmt::Debug for Reads {
 impl Server {
     /// The turn that follows the first read in an empty inbox.
     pub(crate) fn on_reads(&mut self, arrivals: Arrivals<Read>, cx: &mut Cx) {
-        arrivals.take().into_iter().for_each(|read| self.accept_read(read));
+        let now = cx.now();
+        arrivals.take().into_iter().for_each(|read| self.accept_read(read, now));
         self.serve_reads(cx);
     }
 
-    fn accept_read(&mut self, mut read: Read) {
+    fn accept_read(&mut self, mut read: Read, now: Duration) {
         match read.freshness {
             Freshness::Linearizable => {
                 read.highest_seen = self.common.machine.verifier().map(|check| check.highest_seen());
                 self.common.reads.unconfirmed.push(read);
             }
-            Freshness::Monotonic if self.is_superseded() => self.common.reads.suspended.push(read),
-            Freshness::Monotonic => self.common.reads.enqueue(self.common.machine.observed_index(), read),
+            Freshness::Monotonic => self.accept_local_read(read, now),
             Freshness::Any => self.common.reads.enqueue(0, read),
         }
+    }
+
+    fn accept_local_read(&mut self, read: Read, now: Duration) {
+        // A suspended read is looked at once per tick, and must not expire for a wait that is optional.
+        let can_wait = now + TICK < read.started + read.timeout / 2;
+        if self.is_superseded() || (can_wait && self.is_restart_pending(now)) {
+            return self.common.reads.suspended.push(read);
+        }
+        let recovered = self.phase.member().map_or(0, |member| member.restart.committed);
+        self.common.reads.enqueue(self.common.machine.observed_index().max(recovered), read);
+    }
+
+    fn is_restart_pending(&self, now: Duration) -> bool {
+        self.phase.member().is_some_and(|member| member.restart.is_pending(&member.replica, now))
     }
 
     /// Takes each read as far as it can go now. This is cheap if there is none.
@@ -191,7 +208,7 @@ impl Server {
                 return devts::traces::untraced(|| cx.handle().post(resume));
             }
         }
-        if has_local_readers && !self.is_superseded() {
+        if has_local_readers && !self.is_superseded() && !self.is_restart_pending(cx.now()) {
             self.common.machine.lend(applied, cx);
         }
     }
@@ -204,7 +221,7 @@ impl Server {
         for read in std::mem::take(&mut self.common.reads.suspended) {
             read.unless_expired(&StoreError::NoMajority, now)
                 .into_iter()
-                .for_each(|read| self.accept_read(read));
+                .for_each(|read| self.accept_read(read, now));
         }
         let of_lag = self.error_of_lag();
         let applied = self.applied();

@@ -1,9 +1,9 @@
 //! `read_local` runs in the caller's task when it can, and behaves as if it were a turn.
 
-use crate::hosts::{SECOND, start_all, with_hosts};
+use crate::hosts::{SECOND, start, start_all, with_hosts};
 use crate::trail::Trail;
 use devts::Result;
-use devts::sim::World;
+use devts::sim::{Fault, World};
 use devts_store::{StoreError, StoreHandle};
 use futures_util::FutureExt;
 
@@ -65,6 +65,25 @@ fn stopped_node_serves_no_local_read() {
     after_a_read(async |_, store| {
         store.node().stop().await?;
         assert_eq!(store.read_local(|_| ()).await, Err(StoreError::Stopped));
+        Ok(())
+    });
+}
+
+#[test]
+fn local_read_does_not_go_back_after_a_restart_and_still_needs_no_quorum() {
+    with_hosts(2, async |world, hosts| {
+        let mut stores = start_all::<Trail>(&hosts[..3]).await?;
+        for number in 1..=4 {
+            stores[0].apply((1, number)).await?;
+            stores[0].node().stop().await?;
+            stores[0] = start(&hosts[0]).await?;
+            let has_quorum = number < 4;
+            if !has_quorum {
+                world.apply(&Fault::isolate(hosts[0].id(), hosts.len()))?;
+            }
+            let seen = stores[0].read_local(|trail| trail.0.get(&1).copied()).await?;
+            assert!(seen >= Some(if has_quorum { number } else { 1 }), "{seen:?} after command {number}");
+        }
         Ok(())
     });
 }
