@@ -41,12 +41,13 @@ impl Shape {
     }
 }
 
-/// Restarts a node whose stop has failed because of a fault, or that could not reach its cluster. Any other
-/// error fails the test.
+/// Restarts a node whose stop has failed because of a fault, that could not reach its cluster, or that has
+/// started with a clock that was set back. Any other error fails the test.
 pub(crate) fn supervise(cluster: &SimCluster<Store<Trail>>) {
     cluster.restart_if(|_, error| {
         let is_expected = error.downcast_ref().is_some_and(JoinError::is_retryable)
-            || format!("{error:?}").contains("Restart this instance with its directory");
+            || format!("{error:?}").contains("Restart this instance with its directory")
+            || format!("{error:?}").contains("if the clock was set back, start it again");
         assert!(is_expected, "{error:?}");
         true
     });
