@@ -14,6 +14,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 ///
 /// Only synced data survives a power loss. A file's content is durable after [`File::sync`], and its
 /// directory entry is durable after [`Disk::sync`].
+///
+/// **A name is trusted like a path.** `../outside` and `/etc/passwd` lead out of the directory, and many file
+/// systems ignore case or limit a name to 255 bytes. Never use a client's key as a name: encode or hash it.
 pub trait Disk: Send + Sync + Debug + 'static {
     /// Opens a file, creating it if it does not exist.
     fn open(&self, name: &str) -> io::Result<Box<dyn File>>;
@@ -29,7 +32,7 @@ pub trait Disk: Send + Sync + Debug + 'static {
             false => Err(ErrorKind::NotFound.into()),
         }
     }
-    /// Returns the names of all files in the directory.
+    /// Returns the names of all files and subdirectories, in no particular order.
     fn list(&self) -> io::Result<Vec<String>>;
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
@@ -37,8 +40,8 @@ pub trait Disk: Send + Sync + Debug + 'static {
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Fsyncs the directory, which makes earlier creations, renames and removals durable.
     fn sync(&self) -> io::Result<()>;
-    /// Takes an exclusive lock on a file, which is held until the returned guard is dropped. Fails with
-    /// `WouldBlock` if the file is already locked.
+    /// Takes an exclusive lock on a file, which is created if necessary. The lock is held until the returned
+    /// guard is dropped. Fails with `WouldBlock` if the file is already locked.
     fn lock(&self, name: &str) -> io::Result<Lock>;
     /// Restricts an existing file to its owner if it is open to all users. The default does nothing, which is
     /// right for a disk without permissions.
@@ -379,29 +382,6 @@ fn try_lock(file: &fs::File) -> io::Result<()> {
 mod tests {
     use super::{directory, sync_directory};
     use std::io::ErrorKind;
-
-    #[test]
-    fn directory_stores_files_and_locks_exclusively() {
-        let path = std::env::temp_dir().join(format!("devts-rt-disk-{}", std::process::id()));
-        let disk = directory(&path.join("new")).unwrap();
-        let file = disk.open("a").unwrap();
-        file.write_at(2, b"bc").unwrap();
-        file.write_at(0, b"a").unwrap();
-        file.sync().unwrap();
-        disk.rename("a", "b").unwrap();
-        disk.sync().unwrap();
-        assert_eq!(disk.open("b").unwrap().read().unwrap(), b"a\0bc");
-        assert_eq!(disk.read("a").unwrap_err().kind(), ErrorKind::NotFound);
-        assert_eq!(disk.open_read_only("a").unwrap_err().kind(), ErrorKind::NotFound);
-        disk.open_read_only("b").unwrap().write_at(0, b"x").unwrap_err();
-        assert_eq!(disk.list().unwrap(), ["b"]);
-        let held = disk.lock("lock").unwrap();
-        assert_eq!(disk.lock("lock").unwrap_err().kind(), ErrorKind::WouldBlock);
-        drop(held);
-        disk.lock("lock").unwrap();
-        disk.remove("b").unwrap();
-        std::fs::remove_dir_all(&path).unwrap();
-    }
 
     /// Release 0.1.0 calls `File::try_lock`. Rust 1.88 does not have it, so there the call resolves to the
     /// trait, which makes the same system call.

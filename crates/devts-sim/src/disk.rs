@@ -4,6 +4,7 @@ mod content;
 mod file;
 mod folder;
 mod names;
+mod paths;
 #[cfg(test)]
 mod tests;
 
@@ -98,6 +99,8 @@ pub struct DiskCounts {
 #[derive(Clone, Default)]
 struct State {
     names: Names,
+    /// The directories that a runtime has opened. They are durable at once, as the real runtimes make them.
+    directories: BTreeSet<String>,
     files: BTreeMap<u64, StoredFile>,
     next_file: u64,
     /// A generation number that increases when the process exits, invalidating its [`File`] handles.
@@ -134,7 +137,7 @@ impl Disk {
     }
 
     /// Opens a file, creating it if it does not exist. There are no directories, and a name may contain any
-    /// characters.
+    /// characters. To have names checked as on a real disk, use [`devts_rt::Runtime::disk`].
     ///
     /// # Errors
     ///
@@ -153,7 +156,7 @@ impl Disk {
         state.stored_file(file).handles += 1;
         let process = state.process;
         drop(state);
-        Ok(File { disk: self.clone(), file, process })
+        Ok(File { disk: self.clone(), file, process, is_writable: true })
     }
 
     /// Returns `true` if a file with this name exists.

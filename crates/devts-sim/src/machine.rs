@@ -209,7 +209,7 @@ impl Runtime for Machine {
     }
 
     fn disk(&self, path: &Path) -> io::Result<Arc<dyn devts_rt::Disk>> {
-        Ok(Arc::new(Folder::new(Machine::disk(self), path)))
+        Ok(Arc::new(Folder::create(Machine::disk(self), path)?))
     }
 
     fn disk_location(&self, path: &Path) -> PathBuf {

@@ -25,6 +25,7 @@
 //! [`block_on`] temporarily replaces one of the adapter's threads. Otherwise the two threads would wake each
 //! other for every message.
 
+mod fair;
 mod reactor;
 mod signal;
 mod tcp;
@@ -106,7 +107,8 @@ impl Smol {
     }
 
     /// Creates an adapter that spawns tasks on your executor. The tasks only make progress while you run the
-    /// executor, for example with `async_io::block_on(executor.run(..))`.
+    /// executor. Prefer [`Smol::block_on`] for that: beside a busy node, `Executor::run` lets its own future wait
+    /// for up to 200 polls of other tasks.
     ///
     /// The adapter does not keep the executor alive. When you drop the executor, its tasks are dropped and
     /// new ones do not run.
@@ -129,7 +131,7 @@ impl Smol {
     pub fn block_on<F: Future>(&self, future: F) -> F::Output {
         let _paused = self.threads.as_ref().map(threads::Threads::pause_one);
         match self.executor.get() {
-            Some(executor) => async_io::block_on(executor.run(future)),
+            Some(executor) => fair::run(&executor, future),
             None => async_io::block_on(future),
         }
     }

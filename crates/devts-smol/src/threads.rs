@@ -1,5 +1,6 @@
 //! The threads that run the adapter's own executor.
 
+use crate::fair;
 use async_channel::{Receiver, Sender};
 use async_executor::Executor;
 use std::io;
@@ -46,7 +47,7 @@ fn run(executor: &Executor<'static>, pause_requests: &Receiver<()>, external: &E
     loop {
         // The executor catches panics in tasks, but a task's destructor may panic too. The thread must
         // survive that.
-        match catch_unwind(|| async_io::block_on(executor.run(pause_requests.recv()))) {
+        match catch_unwind(|| fair::run(executor, pause_requests.recv())) {
             Ok(Ok(())) => external.wait_for_none(),
             Ok(Err(_closed)) => return,
             Err(_panic) => (),

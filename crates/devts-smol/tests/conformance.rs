@@ -40,7 +40,7 @@ mod external_executor {
     static RUNTIME: LazyLock<Smol> =
         LazyLock::new(|| Smol::with_executor(Arc::clone(&EXECUTOR)).expect("failed to start async-io"));
 
-    devts_rt::conformance_tests!(shared(&RUNTIME), |future| smol::block_on(EXECUTOR.run(future)));
+    devts_rt::conformance_tests!(shared(&RUNTIME), |future| RUNTIME.block_on(future));
 }
 
 /// The user's executor runs on a different thread from the caller.

@@ -14,9 +14,10 @@
 //!
 //! The macro generates one `#[test]` per check. You can also run a single check by name with [`check`], or
 //! all checks with [`check_all`]. A check that hangs fails after one minute. The checks do not measure
-//! performance.
+//! performance. Those of [`Runtime::disk`] use the temporary directory of the system.
 
 mod connecting;
+mod disk;
 mod random;
 mod streams;
 mod tasks;
@@ -34,7 +35,7 @@ pub use tools::park_on;
 pub struct Check {
     /// The name of the check and of its generated `#[test]`.
     pub name: &'static str,
-    /// Whether the check spawns OS threads or opens OS sockets directly, bypassing the runtime.
+    /// Whether the check uses OS threads or OS sockets directly, bypassing the runtime.
     pub threads: bool,
     run: fn(Arc<dyn Runtime>) -> BoxFuture<()>,
 }
@@ -159,9 +160,16 @@ macro_rules! __each_check {
                 streams::stream_reset_is_told
                 streams::stream_vectored_keeps_order
                 streams::stream_pushes_back
+                disk::disk_stores_bytes_at_offsets
+                disk::disk_refuses_invalid_names
+                disk::disk_resolves_names_as_paths
+                disk::disk_refuses_writes_to_read_only_files
+                disk::disk_renames_and_removes_open_files
+                disk::disk_locks_exclusively
             }
             {
                 tasks::spawn_from_a_plain_thread
+                tasks::busy_task_lets_the_main_future_run
                 tasks::blocking_runs_off_the_executor
                 tasks::blocking_from_a_plain_thread
                 time::sleep_from_a_plain_thread

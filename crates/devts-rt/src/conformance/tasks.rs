@@ -1,12 +1,14 @@
-//! Checks for `spawn` and `blocking`, including panic handling.
+//! Checks for `spawn` and `blocking`, including panic handling and fairness.
 
 use super::tools::{ArcRuntime, LIMIT, Slot, park_on, run_as_task, run_on_thread};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc;
+use std::task::Poll;
 use std::time::Duration;
 
 /// Panics without calling the panic hook, whose message would look like a failed test.
@@ -114,4 +116,27 @@ pub(super) async fn blocking_from_a_plain_thread(runtime: ArcRuntime) {
     let result = slot.clone();
     run_on_thread(move || park_on(runtime.blocking(Box::new(move || result.put(7))))).await;
     assert_eq!(slot.take().await, 7);
+}
+
+/// A busy node works for a millisecond and then yields. The future of `block_on` is usually the program's server,
+/// and must get its turn in between. The check counts polls, so that it holds on a slow machine too.
+pub(super) async fn busy_task_lets_the_main_future_run(runtime: ArcRuntime) {
+    const TICK: Duration = Duration::from_millis(1);
+    let polls = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::downgrade(&polls);
+    let yielding = Arc::clone(&runtime);
+    runtime.spawn(Box::pin(poll_fn(move |cx| {
+        let Some(polls) = counter.upgrade() else { return Poll::Ready(()) };
+        std::thread::sleep(TICK);
+        polls.fetch_add(1, Ordering::SeqCst);
+        yielding.wake_later(cx.waker());
+        Poll::Pending
+    })));
+    let mut waits = Vec::new();
+    for _ in 0..9 {
+        runtime.sleep(TICK).await;
+        waits.push(polls.swap(0, Ordering::SeqCst));
+    }
+    waits.sort_unstable();
+    assert!(waits[4] < 100, "timers of 1 ms have waited for this many polls of a busy task: {waits:?}");
 }

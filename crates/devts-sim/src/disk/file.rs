@@ -38,6 +38,7 @@ pub struct File {
     pub(super) file: u64,
     /// The generation number of the process that opened the file.
     pub(super) process: u64,
+    pub(super) is_writable: bool,
 }
 
 #[expect(clippy::len_without_is_empty, reason = "a length in bytes, as in `std::fs::Metadata`")]
@@ -83,7 +84,7 @@ impl File {
     /// Returns `StorageFull` if the disk is full, after writing the part that fits. Returns `FileTooLarge`,
     /// without writing anything, if the file would exceed 1 GiB. See also [`len`](File::len).
     pub fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.state()?.write(self.file, offset, bytes)
+        self.writable()?.write(self.file, offset, bytes)
     }
 
     /// Appends bytes to the file and returns the offset at which they were written.
@@ -92,7 +93,7 @@ impl File {
     ///
     /// See [`write_at`](File::write_at).
     pub fn append(&self, bytes: &[u8]) -> io::Result<u64> {
-        let mut state = self.state()?;
+        let mut state = self.writable()?;
         let offset = state.stored_file(self.file).content.len();
         state.write(self.file, offset, bytes)?;
         Ok(offset)
@@ -105,7 +106,7 @@ impl File {
     /// Returns `StorageFull` or `FileTooLarge` and leaves the file unchanged if it cannot grow to `len`. See
     /// also [`len`](File::len).
     pub fn set_len(&self, len: u64) -> io::Result<()> {
-        self.state()?.set_len(self.file, len)
+        self.writable()?.set_len(self.file, len)
     }
 
     /// Makes the file's content, length and name durable, like `fsync`.
@@ -116,6 +117,13 @@ impl File {
     /// succeeds. See also [`len`](File::len).
     pub fn sync(&self) -> io::Result<()> {
         self.state()?.sync(self.file)
+    }
+
+    fn writable(&self) -> io::Result<MutexGuard<'_, State>> {
+        if !self.is_writable {
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the file was opened read-only"));
+        }
+        self.state()
     }
 
     fn state(&self) -> io::Result<MutexGuard<'_, State>> {

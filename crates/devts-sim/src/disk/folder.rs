@@ -1,7 +1,6 @@
-//! Implements `devts_rt::Disk` for a directory on a simulated disk. The disk has no real directories, so the
-//! path is used as a prefix of each file name.
+//! Implements `devts_rt::Disk` for a directory on a simulated disk.
 
-use super::{Disk, File};
+use super::{Disk, File, not_found};
 use std::fmt;
 use std::io;
 use std::path::Path;
@@ -12,12 +11,13 @@ pub(crate) struct Folder {
 }
 
 impl Folder {
-    pub(crate) fn new(disk: Disk, path: &Path) -> Folder {
-        Folder { disk, prefix: format!("{}/", path.display()) }
+    pub(crate) fn create(disk: Disk, path: &Path) -> io::Result<Folder> {
+        let prefix = disk.lock().create_directory(&path.to_string_lossy())?;
+        Ok(Folder { disk, prefix })
     }
 
-    fn path(&self, name: &str) -> String {
-        format!("{}{name}", self.prefix)
+    fn path(&self, name: &str) -> io::Result<String> {
+        self.disk.lock().resolve_file(&self.prefix, name)
     }
 }
 
@@ -29,20 +29,29 @@ impl fmt::Debug for Folder {
 
 impl devts_rt::Disk for Folder {
     fn open(&self, name: &str) -> io::Result<Box<dyn devts_rt::File>> {
-        Ok(Box::new(self.disk.open(&self.path(name))?))
+        Ok(Box::new(self.disk.open(&self.path(name)?)?))
+    }
+
+    fn open_read_only(&self, name: &str) -> io::Result<Box<dyn devts_rt::File>> {
+        let path = self.path(name)?;
+        if !self.disk.exists(&path) {
+            return Err(not_found(&path));
+        }
+        let mut file = self.disk.open(&path)?;
+        file.is_writable = false;
+        Ok(Box::new(file))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        let all = self.disk.list();
-        Ok(all.iter().filter_map(|path| Some(path.strip_prefix(&self.prefix)?.into())).collect())
+        Ok(self.disk.lock().entries(&self.prefix))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.disk.remove(&self.path(name))
+        self.disk.remove(&self.path(name)?)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.disk.rename(&self.path(from), &self.path(to))
+        self.disk.rename(&self.path(from)?, &self.path(to)?)
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -57,7 +66,8 @@ impl devts_rt::Disk for Folder {
 
     fn lock(&self, name: &str) -> io::Result<devts_rt::Lock> {
         let disk = self.disk.clone();
-        let path = self.path(name);
+        let path = self.path(name)?;
+        disk.open(&path)?;
         let mut state = disk.lock();
         if !state.locked.insert(path.clone()) {
             return Err(io::ErrorKind::WouldBlock.into());

@@ -65,6 +65,10 @@ impl Names {
         self.current.keys().cloned().collect()
     }
 
+    pub(super) fn any_starts_with(&self, prefix: &str) -> bool {
+        self.current.range(prefix.to_owned()..).next().is_some_and(|(name, _)| name.starts_with(prefix))
+    }
+
     pub(super) fn create(&mut self, name: &str, file: u64) {
         self.change(Change::Create { name: name.to_owned(), file });
     }
