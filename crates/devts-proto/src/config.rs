@@ -30,6 +30,12 @@ pub const MAX_CLAIMS: usize = 64;
 /// The maximum number of reports per frame, which keeps the frame below 3 KiB.
 pub const MAX_REPORTS: usize = 64;
 
+/// The default of [`Config::channel_window`]. It is not a round number, so that it differs from the windows that
+/// programs configure.
+pub(crate) const ADAPTIVE_CHANNEL_WINDOW: usize = (4 << 20) - INITIAL_CHANNEL_WINDOW;
+/// The size with which the default window starts.
+pub(crate) const INITIAL_CHANNEL_WINDOW: usize = 256 << 10;
+
 /// The limits and timeouts of the engine.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -100,8 +106,10 @@ pub struct Config {
     /// If the full windows do not fit, each peer gets an equal share of at least 128 KiB. Credit that was
     /// already granted is not revoked. Each peer may always complete one message that exceeds its window.
     pub receive_budget: usize,
-    /// How many bytes of calls (sends, requests and channels) are buffered per peer until acknowledged.
-    /// Default 4 MiB.
+    /// How many bytes of calls (sends, requests and channel openings) are buffered per peer until
+    /// acknowledged. Default 4 MiB.
+    ///
+    /// In addition, channel messages and large replies may each have three quarters of this in flight.
     pub session: usize,
     /// The maximum size of a message that this node sends, in bytes, excluding headers. The default and
     /// maximum is 16 MiB.
@@ -111,8 +119,11 @@ pub struct Config {
     /// How many requests of one peer may be queued or running at this node. Further requests get `Busy`.
     /// Default 256.
     pub requests: usize,
-    /// How many bytes may be in flight on one channel in each direction. A larger message is sent on its own.
-    /// Default 256 KiB.
+    /// How many bytes may be in flight or unread on one channel in each direction. A larger message is sent
+    /// on its own.
+    ///
+    /// The default, 3 840 KiB, is adaptive: a window starts at 256 KiB, and grows to that size only while the
+    /// reader keeps up, and only if both nodes use the default. Any other value is a fixed window.
     pub channel_window: usize,
     /// How long a member may block an emitter, or throttle it to less than half the speed of other receivers,
     /// before it is excluded from backpressure.
@@ -175,7 +186,7 @@ impl Config {
             session: 4 << 20,
             max_message: MAX_MESSAGE,
             requests: 256,
-            channel_window: 256 << 10,
+            channel_window: ADAPTIVE_CHANNEL_WINDOW,
             slow_after: Duration::from_secs(5),
             checksum: checksum::crc32c,
             encrypted: false,
@@ -201,6 +212,16 @@ impl Config {
             grace: Duration::from_secs(3),
             ..Config::lan()
         }
+    }
+
+    pub(crate) fn has_adaptive_channels(&self) -> bool {
+        self.channel_window == ADAPTIVE_CHANNEL_WINDOW
+    }
+
+    /// Returns the window that every channel has, even if it is never read. Not part of the public API.
+    #[doc(hidden)]
+    pub fn initial_channel_window(&self) -> usize {
+        if self.has_adaptive_channels() { INITIAL_CHANNEL_WINDOW } else { self.channel_window }
     }
 
     /// Checks the range of every field and the constraints between fields.

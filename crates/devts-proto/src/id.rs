@@ -3,6 +3,8 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
+use core::num::{NonZeroU64, ParseIntError};
+use core::str::FromStr;
 
 /// A non-zero 64-bit node id, which is random unless the user sets one and does not depend on the address.
 ///
@@ -26,6 +28,25 @@ impl NodeId {
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)
+    }
+}
+
+/// Parses the hexadecimal digits that `Display` writes. Leading zeros are optional, and zero is refused.
+///
+/// ```
+/// # use devts_proto::NodeId;
+/// assert_eq!("00000000000000ff".parse().ok(), NodeId::new(255));
+/// assert!("0".parse::<NodeId>().is_err() && "n1".parse::<NodeId>().is_err());
+/// ```
+impl FromStr for NodeId {
+    type Err = ParseIntError;
+
+    fn from_str(text: &str) -> Result<NodeId, ParseIntError> {
+        match u64::from_str_radix(text, 16)? {
+            // The standard library has no other way to create its error for a zero.
+            0 => Err("0".parse::<NonZeroU64>().expect_err("zero is refused")),
+            number => Ok(NodeId(number)),
+        }
     }
 }
 

@@ -278,6 +278,16 @@ impl Engine {
         rpc::channel_close(&mut self.env, peer, channel, why);
     }
 
+    /// Like [`Engine::channel_close`], but a peer that supports it gets the error of the channel's handler
+    /// instead of `why`. Not part of the public API.
+    #[doc(hidden)]
+    pub fn channel_fail(&mut self, peer: NodeId, channel: ChannelId, why: ChannelEnd, text: &str) {
+        if let Some(peer) = self.env.peers.get_mut(&peer) {
+            peer.session.channel_fail(channel, text);
+        }
+        self.channel_close(peer, channel, why);
+    }
+
     /// Returns credit for a channel message of `bytes` bytes that the application has consumed.
     pub fn channel_consumed(&mut self, peer: NodeId, channel: ChannelId, bytes: usize) {
         rpc::channel_consumed(&mut self.env, peer, channel, bytes);

@@ -116,6 +116,9 @@ pub enum Output {
     ChannelData { peer: NodeId, channel: ChannelId, body: Bytes },
     /// A channel has closed. `Closed` ends only the receiving direction, and any other reason ends both.
     ChannelClosed { peer: NodeId, channel: ChannelId, why: ChannelEnd },
+    /// The peer's handler has failed with this error. `ChannelClosed` follows. Not part of the public API.
+    #[doc(hidden)]
+    ChannelFailed { peer: NodeId, channel: ChannelId, text: String },
     /// A node of the same kind requests a snapshot. Respond with `give_state` or `refuse_state`.
     StateAsked {
         from: Life,

@@ -257,7 +257,7 @@ impl Engine {
             holds_back: peer.exclusion.blocking_since.map(|since| now.since(since)),
             silent: peer.any_link.heard_at().map(|heard| now.since(heard)),
             way: peer.link.map_or(Way::None, |link| self.relay.path_of(link)),
-            calls: peer.session.held(),
+            calls: peer.session.held() + peer.session.channels_held(),
             snapshot: peer.session.states_held(),
             unhandled: peer.unconsumed + peer.session.unconsumed(),
             events_resent: peer.resent,

@@ -73,7 +73,7 @@ impl Engine {
                 self.write_payload(id, out, start + room, (share, piece));
             }
         }
-        let asks = has_awaited_call(&mut self.env, id);
+        let asks = needs_ack(&mut self.env, id);
         let Some(link) = self.env.links.get_mut(&id) else { return false };
         // If the write did not fill up, no payload is left.
         link.has_payload &= !loaded || out.len() - start >= LANE_SHARE.min(room);
@@ -172,10 +172,10 @@ impl Engine {
 }
 
 /// Returns whether to request an acknowledgement, because this write includes the last call that a caller is
-/// waiting on.
-fn has_awaited_call(env: &mut Env, id: LinkId) -> bool {
+/// waiting on, or completes a batch of bulk data.
+fn needs_ack(env: &mut Env, id: LinkId) -> bool {
     let peer = env.links.get(&id).and_then(|link| env.peers.get_mut(&link.active_peer()?.node));
-    peer.is_some_and(|peer| peer.link == Some(id) && peer.session.take_ack_request())
+    peer.is_some_and(|peer| peer.link == Some(id) && peer.session.take_ack_request(env.now))
 }
 
 /// Returns whether any lane has bytes to send.

@@ -18,12 +18,11 @@ impl Serialize for NodeId {
 
 impl<'de> Deserialize<'de> for NodeId {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<NodeId, D::Error> {
-        let number = if deserializer.is_human_readable() {
-            u64::from_str_radix(&String::deserialize(deserializer)?, 16).ok()
+        let id = if deserializer.is_human_readable() {
+            String::deserialize(deserializer)?.parse().ok()
         } else {
-            Some(u64::deserialize(deserializer)?)
+            NodeId::new(u64::deserialize(deserializer)?)
         };
-        let id = number.and_then(NodeId::new);
         id.ok_or_else(|| {
             D::Error::custom("invalid node id: expected a non-zero number of up to 16 hexadecimal digits")
         })

@@ -3,11 +3,15 @@
 //! Credit is counted in *weight*: a message's body length plus [`MESSAGE_OVERHEAD`], so that empty messages
 //! are limited too. The receiver grants the weight that it has consumed plus its window. Sending a message
 //! never requires more than half a window of free credit. Without that cap, a large message could never be
-//! sent.
+//! sent. A channel with a fast reader may also [overdraw](super::overdraft) its credit.
 
+use super::overdraft::{self, ReadRate};
+use super::pieces::Pieces;
 use crate::id::ChannelId;
+use crate::time::Instant;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
+use core::time::Duration;
 
 /// The weight that each message adds to its body length.
 const MESSAGE_OVERHEAD: u64 = 32;
@@ -22,6 +26,7 @@ struct Channel {
     sent: u64,
     limit: u64,
     peer_window: Option<u64>,
+    read_rate: ReadRate,
     sending: bool,
     /// A send failed with `Full`, and the sender must be woken.
     is_blocked: bool,
@@ -53,13 +58,14 @@ impl Channel {
         self.peer_window.unwrap_or(MIN_CHANNEL_WINDOW) / 2
     }
 
-    fn fits(&self, len: usize) -> bool {
-        self.sent + weight(len).min(self.max_weight()) <= self.limit
+    fn overdrawn(&self) -> u64 {
+        self.sent.saturating_sub(self.limit)
     }
 
-    /// Returns whether a message of any size would fit.
-    fn has_capacity(&self) -> bool {
-        self.sent + self.max_weight() <= self.limit
+    /// Returns whether a message of this weight fits, given the overdraft of all channels.
+    fn fits(&self, weight: u64, overdrawn: u64) -> bool {
+        let allowance = self.read_rate.allowance(overdrawn - self.overdrawn());
+        self.sent + weight.min(self.max_weight()) <= self.limit.saturating_add(allowance)
     }
 
     /// Marks `bytes` of message bodies as consumed, oldest first. At most one empty message is consumed per
@@ -121,6 +127,10 @@ pub(super) struct Channels {
     /// The highest id that the peer has opened, and how many of its channels are open.
     peer_highest: Option<ChannelId>,
     peer_count: usize,
+    /// By how much the channels in `map` have exceeded their credit.
+    overdrawn: u64,
+    /// Holds pieces only for the channels in `map`.
+    pub(super) pieces: Pieces,
 }
 
 impl Channels {
@@ -130,6 +140,11 @@ impl Channels {
 
     pub(super) fn is_empty(&self) -> bool {
         self.map.is_empty()
+    }
+
+    /// Returns how many of the open channels this node has opened.
+    pub(super) fn own_count(&self) -> usize {
+        self.map.len() - self.peer_count
     }
 
     pub(super) fn window(&self) -> u64 {
@@ -172,7 +187,9 @@ impl Channels {
     /// Returns whether a body of `len` bytes can be sent now.
     pub(super) fn send_capacity(&self, id: ChannelId, len: usize) -> SendCapacity {
         match self.map.get(&id) {
-            Some(channel) if channel.sending && channel.fits(len) => SendCapacity::Available,
+            Some(channel) if channel.sending && channel.fits(weight(len), self.overdrawn) => {
+                SendCapacity::Available
+            }
             Some(channel) if channel.sending => SendCapacity::Full,
             _ => SendCapacity::Closed,
         }
@@ -180,45 +197,55 @@ impl Channels {
 
     pub(super) fn sent(&mut self, id: ChannelId, len: usize) {
         if let Some(channel) = self.map.get_mut(&id) {
+            self.overdrawn -= channel.overdrawn();
             channel.sent += weight(len);
+            self.overdrawn += channel.overdrawn();
         }
     }
 
-    /// Records that a message did not fit, so that `take_unblocked` returns the channel once it has capacity.
+    /// Records that a message did not fit, so that `on_credit` reports when the channel has capacity.
     pub(super) fn mark_blocked(&mut self, id: ChannelId) {
         if let Some(channel) = self.map.get_mut(&id) {
             channel.is_blocked = true;
         }
     }
 
-    /// Returns a channel that rejected a message and can now accept one of any size.
-    pub(super) fn take_unblocked(&mut self) -> Option<ChannelId> {
-        let ready = |channel: &Channel| channel.is_blocked && channel.sending && channel.has_capacity();
-        let (id, channel) = self.map.iter_mut().find(|(_, channel)| ready(channel))?;
-        channel.is_blocked = false;
-        Some(*id)
-    }
-
-    /// Returns whether any channel is still waiting for capacity.
-    pub(super) fn any_blocked(&self) -> bool {
-        self.map.values().any(|channel| channel.is_blocked && channel.sending)
-    }
-
-    /// Applies a credit limit from the peer. The first limit also reveals the peer's window.
-    pub(super) fn on_credit(&mut self, id: ChannelId, limit: u64) {
-        let Some(channel) = self.map.get_mut(&id) else { return };
-        channel.peer_window.get_or_insert(limit.max(MIN_CHANNEL_WINDOW));
-        channel.limit = channel.limit.max(limit);
-    }
-
-    pub(super) fn on_data(&mut self, id: ChannelId, len: usize) -> MessageVerdict {
-        // This must mirror the sender's check in `Channel::fits`, or a valid large message would count as a
-        // violation.
-        let max_weight = self.window / 2;
-        let Some(channel) = self.map.get_mut(&id) else { return self.classify_unknown(id) };
-        if !channel.receiving || channel.received + weight(len).min(max_weight) > channel.granted {
-            return MessageVerdict::Violation;
+    /// Applies a credit limit from the peer. The first limit also reveals the peer's window. `period` is that
+    /// of the [`ReadRate`], or `None` if channels must not overdraw.
+    ///
+    /// Returns whether the channel has rejected a message, and can now accept one of any size.
+    pub(super) fn on_credit(
+        &mut self,
+        now: Instant,
+        id: ChannelId,
+        limit: u64,
+        period: Option<Duration>,
+    ) -> bool {
+        let Some(channel) = self.map.get_mut(&id) else { return false };
+        if let Some(period) = period.filter(|_| channel.peer_window.is_some()) {
+            channel.read_rate.add(now, period, limit.saturating_sub(channel.limit));
         }
+        channel.peer_window.get_or_insert(limit.max(MIN_CHANNEL_WINDOW));
+        self.overdrawn -= channel.overdrawn();
+        channel.limit = channel.limit.max(limit);
+        self.overdrawn += channel.overdrawn();
+        channel.sending && channel.fits(u64::MAX, self.overdrawn) && core::mem::take(&mut channel.is_blocked)
+    }
+
+    /// Judges a message, or a piece of one, without charging it.
+    pub(super) fn check_data(&self, id: ChannelId, len: usize, may_overdraw: bool) -> MessageVerdict {
+        let Some(channel) = self.map.get(&id) else { return self.classify_unknown(id) };
+        // This must allow whatever the sender's check in `Channel::fits` allows.
+        let limit = channel.granted + if may_overdraw { overdraft::CHANNEL_LIMIT } else { 0 };
+        let fits = channel.received + weight(len).min(self.window / 2) <= limit;
+        if channel.receiving && fits { MessageVerdict::Accepted } else { MessageVerdict::Violation }
+    }
+
+    pub(super) fn on_data(&mut self, id: ChannelId, len: usize, may_overdraw: bool) -> MessageVerdict {
+        let verdict = self.check_data(id, len, may_overdraw);
+        let (MessageVerdict::Accepted, Some(channel)) = (&verdict, self.map.get_mut(&id)) else {
+            return verdict;
+        };
         channel.received += weight(len);
         channel.unread.push_back(len);
         MessageVerdict::Accepted
@@ -248,7 +275,7 @@ impl Channels {
     /// Handles the peer closing its sending direction.
     pub(super) fn on_close(&mut self, id: ChannelId) -> MessageVerdict {
         let Some(channel) = self.map.get_mut(&id) else { return self.classify_unknown(id) };
-        if !core::mem::replace(&mut channel.receiving, false) {
+        if !core::mem::replace(&mut channel.receiving, false) || self.pieces.discard(id.0) {
             return MessageVerdict::Violation;
         }
         self.remove_if_closed(id);
@@ -257,9 +284,11 @@ impl Channels {
 
     /// Removes a channel in both directions. Returns `false` if it was already gone.
     pub(super) fn remove(&mut self, id: ChannelId) -> bool {
-        let known = self.map.remove(&id).is_some();
-        self.peer_count -= usize::from(known && id.0 & 1 == 1);
-        known
+        let Some(channel) = self.map.remove(&id) else { return false };
+        self.peer_count -= usize::from(id.0 & 1 == 1);
+        self.overdrawn -= channel.overdrawn();
+        self.pieces.discard(id.0);
+        true
     }
 
     /// Handles the peer dropping or refusing a channel.

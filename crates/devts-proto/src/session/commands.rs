@@ -1,12 +1,14 @@
-//! Outgoing calls, replies, channel messages and snapshots. Each command is either written to its lane
-//! immediately or rejected without any effect.
+//! Outgoing calls, replies, channel messages and snapshots. Each command is either accepted as a
+//! whole, or rejected without any effect.
 
-use super::channels::SendCapacity;
+use super::backlog::Header;
+use super::channels::{MAX_PEER_CHANNELS, SendCapacity};
 use super::lane::Lane;
 use super::message::{self, MAX_BODYLESS_MESSAGE};
 use super::{Session, UnackedCall};
 use crate::call::{CallError, ChannelEnd, Outcome, StateRefusal};
 use crate::claim::Vector;
+use crate::config::MAX_RUN;
 use crate::id::{ChannelId, Life, RequestId};
 use crate::time::Instant;
 use bytes::Bytes;
@@ -59,6 +61,8 @@ impl Session {
         }
         if body.len() > self.limits.max_message {
             self.push_reply(request, Outcome::Remote, b"the reply is longer than a message may be");
+        } else if body.len() > MAX_RUN {
+            self.push_bulk(Lane::Replies, Header::Reply(request, outcome), body);
         } else {
             self.push_reply(request, outcome, body);
         }
@@ -89,6 +93,12 @@ impl Session {
 
     /// Opens a channel, with an initial event.
     pub fn open(&mut self, ty: u16, body: &[u8]) -> Result<ChannelId, CallError> {
+        // The opening would overtake the ends of earlier channels, which the peer still counts against its limit.
+        let ending = self.backlogs[Lane::Calls as usize].ending_channels();
+        if ending > 0 && ending + self.channels.own_count() >= MAX_PEER_CHANNELS {
+            self.full = true;
+            return Err(CallError::Full);
+        }
         // Allocate the id only after the message is accepted, so that a rejected call leaves no channel
         // behind.
         let id = self.channels.next_id();
@@ -101,27 +111,21 @@ impl Session {
     /// Sends a message on a channel. After a `Full` error, [`super::Incoming::ChannelRoom`] follows once a
     /// message of any size fits.
     pub fn channel_send(&mut self, channel: ChannelId, body: &[u8]) -> Result<(), CallError> {
-        match self.channels.send_capacity(channel, body.len()) {
-            SendCapacity::Closed => return Err(CallError::Closed),
-            // An oversized message falls through to `TooLarge`, since waiting for capacity would not help it.
-            SendCapacity::Full if body.len() <= self.limits.max_message => return self.channel_full(channel),
-            SendCapacity::Full | SendCapacity::Available => {}
+        let len = body.len();
+        let max = self.limits.max_message;
+        match self.channels.send_capacity(channel, len) {
+            SendCapacity::Closed => Err(CallError::Closed),
+            _ if len > max => Err(CallError::TooLarge { len, max }),
+            SendCapacity::Full => {
+                self.channels.mark_blocked(channel);
+                Err(CallError::Full)
+            }
+            SendCapacity::Available => {
+                self.channels.sent(channel, len);
+                self.push_bulk(Lane::Calls, Header::Data(channel), body);
+                Ok(())
+            }
         }
-        message::put_channel_data(&mut self.scratch, channel);
-        match self.check_call(body) {
-            Ok(()) => self.push(Lane::Calls, body),
-            Err(CallError::Full) => return self.channel_full(channel),
-            Err(other) => return Err(other),
-        }
-        self.channels.sent(channel, body.len());
-        Ok(())
-    }
-
-    fn channel_full(&mut self, channel: ChannelId) -> Result<(), CallError> {
-        self.channels.mark_blocked(channel);
-        self.channels_full = true;
-        self.await_ack();
-        Err(CallError::Full)
     }
 
     /// Closes a channel.
@@ -134,15 +138,25 @@ impl Session {
         // them per channel, and the limit was checked when the channel was opened.
         match why {
             ChannelEnd::Closed if self.channels.close(channel) => {
-                message::put_channel_close(&mut self.scratch, channel);
-                self.push(Lane::Calls, &[]);
+                self.push_bulk(Lane::Calls, Header::Close(channel), &[]);
             }
             ChannelEnd::PeerGone if self.channels.remove(channel) => {
-                message::put_channel_left(&mut self.scratch, channel);
-                self.push(Lane::Calls, &[]);
+                self.push_bulk(Lane::Calls, Header::Left(channel), &[]);
             }
             ChannelEnd::NoHandler if self.channels.remove(channel) => self.refuse_channel(channel, why),
             _ => {}
+        }
+    }
+
+    /// Ends a channel with the error of its handler, after everything sent earlier. Does nothing if the peer does
+    /// not support that, so follow it with [`Session::channel_close`].
+    pub(crate) fn channel_fail(&mut self, channel: ChannelId, text: &str) {
+        if self.extensions.pieces && self.channels.remove(channel) {
+            self.push_bulk(
+                Lane::Calls,
+                Header::Failure(channel),
+                &text.as_bytes()[..text.len().min(MAX_RUN)],
+            );
         }
     }
 
@@ -199,6 +213,11 @@ impl Session {
     pub(super) fn push_refusal(&mut self, ask: u64, why: StateRefusal) {
         message::put_snapshot_refusal(&mut self.scratch, ask, why);
         self.push(Lane::Replies, &[]);
+    }
+
+    fn push_bulk(&mut self, lane: Lane, header: Header, body: &[u8]) {
+        let (backlog, lane) = self.paced(lane);
+        backlog.send(lane, header, body);
     }
 
     // ---- writing to lanes: these expect the encoded message fields in `scratch` ----

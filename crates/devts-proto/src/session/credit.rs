@@ -1,9 +1,7 @@
 //! Flow control for lanes. Credit is an absolute offset limit, which advances as handlers consume calls.
 
+use super::Session;
 use super::lane::Lane;
-use super::{Incoming, Session};
-use crate::id::ChannelId;
-use alloc::vec::Vec;
 
 /// The window of the snapshot lane. Chunks are consumed on arrival, so it only needs to cover the
 /// bandwidth-delay product.
@@ -52,7 +50,7 @@ impl Session {
         let calls = &self.inbound[Lane::Calls as usize];
         // The reply lane has no flow control, so stop granting credit to a peer that does not acknowledge our
         // replies. Otherwise the replies would pile up without bound.
-        if self.outgoing[Lane::Replies as usize].held() > self.limits.session {
+        if self.replies_held() > self.limits.session {
             return calls.granted;
         }
         let free = self.limits.receive_window.saturating_sub(self.unconsumed) as u64;
@@ -90,10 +88,5 @@ impl Session {
         // Never acknowledge a refused send before the peer has received the refusal. See the `refusals`
         // module.
         [calls.min(self.refusals.limit()), replies, bulk]
-    }
-
-    pub(super) fn channel_credited(&mut self, channel: ChannelId, limit: u64, out: &mut Vec<Incoming>) {
-        self.channels.on_credit(channel, limit);
-        self.report_channel_capacity(out);
     }
 }

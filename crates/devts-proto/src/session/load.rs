@@ -6,7 +6,12 @@ use super::lane::{Lane, SendBuffer};
 impl Session {
     /// Returns the bytes of replies that the peer has not acknowledged.
     pub fn replies_held(&self) -> usize {
-        self.outgoing[Lane::Replies as usize].held()
+        self.outgoing[Lane::Replies as usize].held() + self.backlogs[Lane::Replies as usize].bytes()
+    }
+
+    /// Returns the bytes of channel messages that the peer has not acknowledged.
+    pub(crate) fn channels_held(&self) -> usize {
+        self.pacer.in_flight(Lane::Calls) + self.backlogs[Lane::Calls as usize].bytes()
     }
 
     /// Returns the number of the peer's requests that are accepted but unanswered.

@@ -8,6 +8,8 @@
 //! | calls | 3 | channel data | channel, body |
 //! | calls | 4 | channel close | channel |
 //! | calls | 5 | channel left | channel |
+//! | calls | 6 | channel piece | channel, bytes |
+//! | calls | 7 | channel failure | channel, the handler's error |
 //! | replies | 16 | reply | request id, outcome u8, body |
 //! | replies | 17 | probe | initiator (life), its wait, request id |
 //! | replies | 18 | channel credit | channel, limit |
@@ -15,11 +17,15 @@
 //! | replies | 20 | snapshot request | id, merge u8, vector |
 //! | replies | 21 | snapshot refusal | id, reason u8 |
 //! | replies | 22 | send refusal | end offset of the send in the call lane |
+//! | replies | 23 | reply piece | request id, bytes |
 //! | bulk | 32 | snapshot header | id, length, vector |
 //! | bulk | 33 | snapshot chunk | bytes |
 //!
 //! Numbers are varints unless a width is given. Channels are identified by the sender's id. A version vector
 //! is a count, followed by a `Life` and a varint for each origin in ascending order.
+//!
+//! Pieces are the start of the body of the next channel data or reply with the same id. The tags 6, 7 and 23 are
+//! sent only to a peer that has the feature `PIECES`.
 
 use super::lane::Lane;
 use crate::call::{ChannelEnd, Outcome, StateRefusal};
@@ -43,6 +49,9 @@ pub(super) enum Message {
     ChannelData { channel: ChannelId, body: Bytes },
     ChannelClose { channel: ChannelId },
     ChannelLeft { channel: ChannelId },
+    ChannelPiece { channel: ChannelId, bytes: Bytes },
+    ChannelFailure { channel: ChannelId, text: Bytes },
+    ReplyPiece { id: RequestId, bytes: Bytes },
     Reply { id: RequestId, outcome: Outcome, body: Bytes },
     Probe { initiator: Life, wait: u64, request: RequestId },
     ChannelCredit { channel: ChannelId, limit: u64 },
@@ -85,6 +94,8 @@ fn read_call(tag: u8, mut reader: Reader) -> Result<Message, CodecError> {
         3 => Message::ChannelData { channel: channel(&mut reader)?, body: reader.rest() },
         4 => expect_end(Message::ChannelClose { channel: channel(&mut reader)? }, reader)?,
         5 => expect_end(Message::ChannelLeft { channel: channel(&mut reader)? }, reader)?,
+        6 => Message::ChannelPiece { channel: channel(&mut reader)?, bytes: reader.rest() },
+        7 => Message::ChannelFailure { channel: channel(&mut reader)?, text: reader.rest() },
         _ => return Err(CodecError::Invalid("tag of a call")),
     })
 }
@@ -110,6 +121,7 @@ fn read_reply(tag: u8, mut reader: Reader) -> Result<Message, CodecError> {
         },
         21 => Message::SnapshotRefusal { ask: reader.varint()?, why: refusal(&mut reader)? },
         22 => Message::SendRefusal { end: reader.varint()? },
+        23 => return Ok(Message::ReplyPiece { id: RequestId(reader.varint()?), bytes: reader.rest() }),
         _ => return Err(CodecError::Invalid("tag of a reply")),
     };
     expect_end(message, reader)
@@ -222,6 +234,18 @@ pub(super) fn put_channel_close(out: &mut Vec<u8>, channel: ChannelId) {
 
 pub(super) fn put_channel_left(out: &mut Vec<u8>, channel: ChannelId) {
     put_tag(out, 5, channel.0);
+}
+
+pub(super) fn put_channel_piece(out: &mut Vec<u8>, channel: ChannelId) {
+    put_tag(out, 6, channel.0);
+}
+
+pub(super) fn put_channel_failure(out: &mut Vec<u8>, channel: ChannelId) {
+    put_tag(out, 7, channel.0);
+}
+
+pub(super) fn put_reply_piece(out: &mut Vec<u8>, id: RequestId) {
+    put_tag(out, 23, id.0);
 }
 
 pub(super) fn put_reply(out: &mut Vec<u8>, id: RequestId, outcome: Outcome) {

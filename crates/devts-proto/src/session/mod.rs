@@ -3,18 +3,23 @@
 //! Messages travel in three [`Lane`]s. Each is an ordered byte stream with 64-bit offsets, buffered until
 //! acknowledged. After a reconnect, both ends exchange their offsets in a [`Resume`] and continue from there.
 //! Commands such as [`Session::send`] write to the lanes, [`Session::transmit`] reads from them, and
-//! [`Session::receive`] decodes the peer's bytes into [`Incoming`] messages.
+//! [`Session::receive`] decodes the peer's bytes into [`Incoming`] messages. Channel messages and large
+//! replies first wait in a backlog, where other messages overtake them.
 //!
 //! Every link starts with a `Resume` from each end. Data, acknowledgements and credit that arrive before the
 //! peer's `Resume` may belong to an earlier session and are ignored.
 
 mod assemble;
+mod backlog;
 mod channels;
 mod commands;
 mod credit;
 mod lane;
 mod load;
 mod message;
+mod overdraft;
+mod pacer;
+mod pieces;
 mod receive;
 mod refusals;
 mod requests;
@@ -35,9 +40,12 @@ use crate::time::Instant;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use assemble::Inbound;
+use backlog::{Backlog, PacedLane};
 use channels::Channels;
 use core::mem;
 use lane::SendBuffer;
+use pacer::Pacer;
+use pieces::Pieces;
 use refusals::Refusals;
 use requests::{ReceivedRequests, SentRequests};
 use resume::Generations;
@@ -51,6 +59,26 @@ struct Limits {
     max_message: usize,
     requests: usize,
 }
+
+impl Limits {
+    /// With the default settings, bulk data leaves a quarter of the peer's receive window to calls.
+    fn pacer(self) -> Pacer {
+        Pacer::new(self.session / 4 * 3)
+    }
+}
+
+/// The optional parts of the protocol that both ends support. Not part of the public API.
+#[derive(Clone, Copy, Debug, Default)]
+#[doc(hidden)]
+pub struct Extensions {
+    /// Messages may be sent in pieces, and a channel may end with the error of its handler.
+    pub pieces: bool,
+    /// Channels may overdraw their credit.
+    pub overdraft: bool,
+}
+
+/// The lanes that carry channel messages and large replies.
+const PACED_LANES: [Lane; 2] = [Lane::Calls, Lane::Replies];
 
 /// A send or channel opening that the peer has not acknowledged. Holds the call's end offset in the lane, and
 /// the data needed to report its outcome.
@@ -86,6 +114,11 @@ pub struct Session {
     generations: Generations,
     outgoing: [SendBuffer; 3],
     inbound: [Inbound; 3],
+    extensions: Extensions,
+    /// One for each of the [`PACED_LANES`].
+    backlogs: [Backlog; 2],
+    pacer: Pacer,
+    reply_pieces: Pieces,
     /// The unacknowledged sends and channel openings, in lane order.
     unacked_calls: VecDeque<UnackedCall>,
     sent_requests: SentRequests,
@@ -98,8 +131,6 @@ pub struct Session {
     unconsumed: usize,
     /// A call was rejected with `Full`, and the caller has not been woken yet.
     full: bool,
-    /// Like `full`, for channel messages.
-    channels_full: bool,
     /// A caller is waiting for the call lane to be acknowledged up to this offset.
     awaited: u64,
     /// The value of `awaited` for which an acknowledgement was last requested.
@@ -132,15 +163,18 @@ impl Session {
             generations: Generations::new(generation),
             outgoing: new_lanes(),
             inbound: Default::default(),
+            extensions: Extensions::default(),
+            backlogs: Default::default(),
+            pacer: limits.pacer(),
+            reply_pieces: Pieces::default(),
             unacked_calls: VecDeque::new(),
             sent_requests: SentRequests::default(),
             received_requests: ReceivedRequests::default(),
-            channels: Channels::new(config.channel_window as u64, 0),
+            channels: Channels::new(config.initial_channel_window() as u64, 0),
             snapshots: Snapshots::default(),
             refusals: Refusals::default(),
             unconsumed: 0,
             full: false,
-            channels_full: false,
             awaited: 0,
             requested: 0,
             credit_sent: false,
@@ -149,6 +183,12 @@ impl Session {
             resent_before: 0,
             scratch: Vec::new(),
         }
+    }
+
+    /// Sets the extensions, which are the same on every link between two processes.
+    #[doc(hidden)]
+    pub fn set_extensions(&mut self, extensions: Extensions) {
+        self.extensions = extensions;
     }
 
     // ---- sending ----
@@ -175,25 +215,44 @@ impl Session {
         self.awaited = self.outgoing[Lane::Calls as usize].end();
     }
 
-    /// Returns whether to request an acknowledgement now. This is `true` exactly once after all calls that a
-    /// caller is waiting on have been transmitted.
-    pub(crate) fn take_ack_request(&mut self) -> bool {
+    /// Returns whether to request an acknowledgement after a write. This is `true` exactly once after all calls
+    /// that a caller is waiting on have been transmitted, and whenever the pacer needs one.
+    pub(crate) fn take_ack_request(&mut self, now: Instant) -> bool {
+        if !self.generations.established {
+            return false;
+        }
         // Requesting earlier would get an acknowledgement that does not cover the awaited calls.
-        let sent =
-            self.generations.established && self.outgoing[Lane::Calls as usize].position() >= self.awaited;
-        sent && mem::replace(&mut self.requested, self.awaited) < self.awaited
+        let sent = self.outgoing[Lane::Calls as usize].position() >= self.awaited;
+        let mut needs_ack = sent && mem::replace(&mut self.requested, self.awaited) < self.awaited;
+        for lane in PACED_LANES {
+            if self.pacer.in_flight(lane) > 0 {
+                needs_ack |= self.pacer.transmitted(now, lane, self.outgoing[lane as usize].position());
+            }
+        }
+        needs_ack
     }
 
     /// Handles an acknowledgement of each lane up to the given offsets.
-    pub fn acked(&mut self, upto: [u64; 3], out: &mut Vec<Incoming>) -> Result<(), SessionError> {
+    pub fn acked(
+        &mut self,
+        now: Instant,
+        upto: [u64; 3],
+        out: &mut Vec<Incoming>,
+    ) -> Result<(), SessionError> {
         if !self.generations.established {
             self.counters.early += 1;
             return Ok(());
         }
-        self.release(upto, out)
+        self.release(Some(now), upto, out)
     }
 
-    fn release(&mut self, upto: [u64; 3], out: &mut Vec<Incoming>) -> Result<(), SessionError> {
+    /// Frees acknowledged bytes. `now` is `None` after a reconnect, when their delay says nothing about the link.
+    fn release(
+        &mut self,
+        now: Option<Instant>,
+        upto: [u64; 3],
+        out: &mut Vec<Incoming>,
+    ) -> Result<(), SessionError> {
         // Validate all lanes first, so that an invalid acknowledgement has no partial effect.
         for (lane, upto) in self.outgoing.iter().zip(upto) {
             lane.check(upto)?;
@@ -207,35 +266,45 @@ impl Session {
         let acked = self.unacked_calls.iter().take_while(|record| record.end <= base).count();
         let receipts = self.unacked_calls.drain(..acked).filter_map(|record| record.receipt);
         out.extend(receipts.map(|receipt| Incoming::Delivered { receipt }));
-        // The acknowledgement may have made space for more snapshot chunks and channel messages.
+        // The acknowledgement may have made space for more snapshot chunks and bulk data.
         self.write_snapshots();
-        self.report_channel_capacity(out);
+        for lane in PACED_LANES {
+            self.pacer.acked(now, lane, upto[lane as usize]);
+        }
+        for lane in PACED_LANES {
+            let (backlog, lane) = self.paced(lane);
+            backlog.resume(lane);
+        }
         Ok(())
+    }
+
+    fn paced(&mut self, lane: Lane) -> (&mut Backlog, PacedLane<'_>) {
+        let paced = PacedLane {
+            lane,
+            buffer: &mut self.outgoing[lane as usize],
+            pacer: &mut self.pacer,
+            scratch: &mut self.scratch,
+            may_split: self.extensions.pieces,
+        };
+        (&mut self.backlogs[lane as usize], paced)
     }
 
     fn write_snapshots(&mut self) {
         self.snapshots.write(&mut self.outgoing[Lane::Bulk as usize], &mut self.scratch);
     }
 
-    /// Returns the memory held by unacknowledged calls, including their bookkeeping.
+    /// Returns the memory held by unacknowledged calls, including their bookkeeping. Channel messages do not
+    /// count, so that they never keep a call out.
     pub fn held(&self) -> usize {
-        self.outgoing[Lane::Calls as usize].held() + self.unacked_calls.len() * size_of::<UnackedCall>()
+        let calls =
+            self.outgoing[Lane::Calls as usize].held().saturating_sub(self.pacer.in_flight(Lane::Calls));
+        calls + self.unacked_calls.len() * size_of::<UnackedCall>()
     }
 
     /// Returns whether to wake a caller whose call was rejected with `Full`. This is `true` exactly once, as
     /// soon as half of the buffer is free.
     pub fn take_room(&mut self) -> bool {
         if self.full && self.held() <= self.limits.session / 2 { mem::take(&mut self.full) } else { false }
-    }
-
-    pub(super) fn report_channel_capacity(&mut self, out: &mut Vec<Incoming>) {
-        if !self.channels_full || self.held() > self.limits.session / 2 {
-            return;
-        }
-        while let Some(channel) = self.channels.take_unblocked() {
-            out.push(Incoming::ChannelRoom { channel });
-        }
-        self.channels_full = self.channels.any_blocked();
     }
 
     /// Returns whether the peer has acknowledged all calls and replies, not counting refusals.

@@ -4,6 +4,7 @@ use super::Session;
 use super::channels::{MAX_PEER_CHANNELS, MessageVerdict, OpenVerdict};
 use super::lane::Lane;
 use super::message::{MAX_BODYLESS_MESSAGE, MAX_FIELDS, Message};
+use super::pieces::MAX_INCOMPLETE_REPLIES;
 use super::requests::Admission;
 use super::snapshots::CompleteSnapshot;
 use crate::call::{Call, ChannelEnd, Outcome, StateRefusal};
@@ -12,6 +13,7 @@ use crate::codec::CodecError;
 use crate::config::MAX_MESSAGE;
 use crate::id::{ChannelId, Life, RequestId};
 use crate::time::Instant;
+use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::fmt;
@@ -33,6 +35,8 @@ pub enum Incoming {
     ChannelData { channel: ChannelId, body: Bytes },
     /// The peer closed its sending direction (`Closed`) or the whole channel.
     ChannelClosed { channel: ChannelId, why: ChannelEnd },
+    /// The peer's handler has failed with this error, and has dropped the channel.
+    ChannelFailed { channel: ChannelId, text: String },
     /// A channel that returned `Full` has capacity again.
     ChannelRoom { channel: ChannelId },
     /// The peer requests a snapshot.
@@ -154,7 +158,7 @@ impl Session {
             let cost = (self.inbound[lane as usize].boundary() - before) as usize;
             match lane {
                 Lane::Calls => self.on_call(now, Message::read(lane, message)?, cost, out)?,
-                Lane::Replies => self.on_reply(Message::read(lane, message)?, out)?,
+                Lane::Replies => self.on_reply(now, Message::read(lane, message)?, out)?,
                 Lane::Bulk => self.on_snapshot_message(Message::read(lane, message)?, out)?,
             }
         }
@@ -212,21 +216,7 @@ impl Session {
                     OpenVerdict::Violation => return Err(CodecError::Invalid("channel").into()),
                 }
             }
-            Message::ChannelData { channel, body } => {
-                let verdict = self.channels.on_data(channel, body.len());
-                self.on_channel_message(verdict, || Incoming::ChannelData { channel, body }, out)?;
-            }
-            Message::ChannelClose { channel } => {
-                let verdict = self.channels.on_close(channel);
-                let closed = || Incoming::ChannelClosed { channel, why: ChannelEnd::Closed };
-                self.on_channel_message(verdict, closed, out)?;
-            }
-            Message::ChannelLeft { channel } => {
-                let verdict = self.channels.on_end(channel);
-                let left = || Incoming::ChannelClosed { channel, why: ChannelEnd::PeerGone };
-                self.on_channel_message(verdict, left, out)?;
-            }
-            _ => unreachable!("the call lane decodes only call messages"),
+            message => self.on_channel_message(message, out)?,
         }
         Ok(())
     }
@@ -236,23 +226,60 @@ impl Session {
         out.push(Incoming::Call { call, cost });
     }
 
-    fn on_channel_message(
-        &mut self,
-        verdict: MessageVerdict,
-        incoming: impl FnOnce() -> Incoming,
-        out: &mut Vec<Incoming>,
-    ) -> Result<(), SessionError> {
+    fn on_channel_message(&mut self, message: Message, out: &mut Vec<Incoming>) -> Result<(), SessionError> {
+        let may_overdraw = self.extensions.overdraft;
+        let closed = |channel, why| Some(Incoming::ChannelClosed { channel, why });
+        let (verdict, incoming) = match message {
+            Message::ChannelPiece { channel, bytes } => {
+                let verdict = self.channels.check_data(channel, bytes.len(), may_overdraw);
+                if verdict == MessageVerdict::Accepted {
+                    self.channels.pieces.add(channel.0, &bytes, usize::MAX)?;
+                }
+                (verdict, None)
+            }
+            Message::ChannelData { channel, body } => {
+                let body = self.channels.pieces.complete(channel.0, body)?;
+                let verdict = self.channels.on_data(channel, body.len(), may_overdraw);
+                (verdict, Some(Incoming::ChannelData { channel, body }))
+            }
+            Message::ChannelClose { channel } => {
+                (self.channels.on_close(channel), closed(channel, ChannelEnd::Closed))
+            }
+            Message::ChannelLeft { channel } => {
+                (self.on_channel_end(channel), closed(channel, ChannelEnd::PeerGone))
+            }
+            Message::ChannelRefusal { channel, why } => (self.on_channel_end(channel), closed(channel, why)),
+            Message::ChannelFailure { channel, text } => {
+                let text = String::from_utf8_lossy(&text).into_owned();
+                (self.on_channel_end(channel), Some(Incoming::ChannelFailed { channel, text }))
+            }
+            _ => unreachable!("the callers handle all other messages of their lanes"),
+        };
         match verdict {
-            MessageVerdict::Accepted => out.push(incoming()),
+            MessageVerdict::Accepted => out.extend(incoming),
             MessageVerdict::Late => self.counters.channel_messages_ignored += 1,
             MessageVerdict::Violation => return Err(CodecError::Invalid("channel").into()),
         }
         Ok(())
     }
 
-    fn on_reply(&mut self, message: Message, out: &mut Vec<Incoming>) -> Result<(), SessionError> {
+    fn on_channel_end(&mut self, channel: ChannelId) -> MessageVerdict {
+        self.backlogs[Lane::Calls as usize].discard(channel);
+        self.channels.on_end(channel)
+    }
+
+    fn on_reply(
+        &mut self,
+        now: Instant,
+        message: Message,
+        out: &mut Vec<Incoming>,
+    ) -> Result<(), SessionError> {
         match message {
+            Message::ReplyPiece { id, bytes } => {
+                self.reply_pieces.add(id.0, &bytes, MAX_INCOMPLETE_REPLIES)?
+            }
             Message::Reply { id, outcome, body } => {
+                let body = self.reply_pieces.complete(id.0, body)?;
                 // A reply can race with a timeout or a cancellation. Whichever removes the request first
                 // decides its outcome.
                 if self.sent_requests.remove(id).is_some() {
@@ -264,10 +291,11 @@ impl Session {
             Message::Probe { initiator, wait, request } => {
                 out.push(Incoming::Probe { initiator, wait, request })
             }
-            Message::ChannelCredit { channel, limit } => self.channel_credited(channel, limit, out),
-            Message::ChannelRefusal { channel, why } => {
-                let verdict = self.channels.on_end(channel);
-                self.on_channel_message(verdict, || Incoming::ChannelClosed { channel, why }, out)?;
+            Message::ChannelCredit { channel, limit } => {
+                let period = self.extensions.overdraft.then(|| self.pacer.target_round_trip());
+                if self.channels.on_credit(now, channel, limit, period) {
+                    out.push(Incoming::ChannelRoom { channel });
+                }
             }
             Message::SnapshotRequest { ask, merge, vector } => {
                 if self.snapshots.on_request(ask)? {
@@ -282,7 +310,7 @@ impl Session {
                 self.snapshots.on_refusal(ask)?;
                 out.push(Incoming::StateRefused { ask, why });
             }
-            _ => unreachable!("the reply lane decodes only reply messages"),
+            message => self.on_channel_message(message, out)?,
         }
         Ok(())
     }

@@ -18,6 +18,7 @@
 //! `Resume` satisfies rule 2.
 
 use super::assemble::Inbound;
+use super::pieces::Pieces;
 use super::requests::ReceivedRequests;
 use super::{Incoming, Session, SessionError, new_lanes};
 use crate::id::{ChannelId, RequestId};
@@ -135,7 +136,8 @@ impl Session {
     /// Establishes the session and rewinds each lane to the peer's offset (rule 2).
     fn establish(&mut self, received: [u64; 3], out: &mut Vec<Incoming>) -> Result<(), SessionError> {
         // The offsets in a `Resume` double as an acknowledgement, which may have been lost with the old link.
-        self.release(received, out)?;
+        self.release(None, received, out)?;
+        self.pacer.relinked();
         for (lane, from) in self.outgoing.iter_mut().zip(received) {
             lane.seek(from);
         }
@@ -163,7 +165,9 @@ impl Session {
         self.outgoing = new_lanes();
         self.inbound = <[Inbound; 3]>::default();
         self.credit_sent = false;
-        self.channels_full = false;
+        self.backlogs = Default::default();
+        self.pacer = self.limits.pacer();
+        self.reply_pieces = Pieces::default();
         self.awaited = 0;
         self.requested = 0;
         self.broken = None;

@@ -50,6 +50,11 @@ pub const VOTE: u64 = 32;
 /// Bit of [`Hello::features`]: all of the sender's links are encrypted. If both ends set it, frame checksums
 /// are not verified and may be zero.
 pub const ENCRYPTED: u64 = 128;
+/// Bit of [`Hello::features`]: the sender understands pieces of messages, and the failure of a channel.
+pub(crate) const PIECES: u64 = 256;
+/// Bit of [`Hello::features`]: the sender has the default channel window. If both ends set it, channels may
+/// overdraw their credit.
+pub(crate) const OVERDRAFT: u64 = 512;
 
 /// The handshake message of one end of a link.
 ///

@@ -152,7 +152,9 @@ impl Pair {
             Frame::Data(lane, offset, bytes) => {
                 end.session.receive(now, lane, offset, bytes, &mut end.got).expect("the peer is valid");
             }
-            Frame::Ack(received) => end.session.acked(received, &mut end.got).expect("the peer is valid"),
+            Frame::Ack(received) => {
+                end.session.acked(now, received, &mut end.got).expect("the peer is valid")
+            }
             Frame::Credit(calls, bulk) => end.session.granted(calls, bulk),
         }
         for incoming in &end.got[start..] {

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 /// The size of a message.
 const PIECE: usize = 64 << 10;
-/// The size of a read or a write on a blocking thread. It equals the default window of a channel, so the
+/// The size of a read or a write on a blocking thread. It equals the initial window of a channel, so the
 /// network is busy meanwhile.
 pub(super) const BLOCK: usize = 256 << 10;
 /// The time after which a partial block is sent, so that a slow source does not look like a stalled one.
@@ -68,7 +68,8 @@ pub(super) struct Outbound {
     node: Cluster,
     channel: Channel<Bytes, Received>,
     sent: Received,
-    /// The last pieces, each with the position before it. They fill at least two windows of the channel.
+    /// The last pieces, each with the position before it. They fill the channel's send queue and its largest
+    /// window, which is all that a broken channel can lose.
     recent: VecDeque<(Received, Bytes)>,
     recent_len: usize,
 }

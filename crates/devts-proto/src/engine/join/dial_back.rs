@@ -8,7 +8,9 @@ use crate::engine::env::Env;
 use crate::engine::env::link::{DialPurpose, Link};
 use crate::engine::{CloseReason, DialFailure, Output, Refusal, Stage, Target};
 use crate::id::{Life, LinkId, NodeId};
-use crate::wire::{ASKS_FOR_DIAL_BACK, DIALS_BACK, DialBack, ENCRYPTED, Hint, cluster_hash};
+use crate::wire::{
+    ASKS_FOR_DIAL_BACK, DIALS_BACK, DialBack, ENCRYPTED, Hint, OVERDRAFT, PIECES, cluster_hash,
+};
 use core::net::SocketAddr;
 
 /// Number of attempts before an address counts as unresponsive, to tolerate packet loss.
@@ -20,7 +22,8 @@ impl Join {
         let asks = if self.wants_dial_back { ASKS_FOR_DIAL_BACK } else { 0 };
         let encrypted = if env.config.encrypted { ENCRYPTED } else { 0 };
         let dials_back = if self.dials_back { DIALS_BACK } else { 0 };
-        cluster_hash(&env.config.cluster) | dials_back | asks | encrypted
+        let overdraft = if env.config.has_adaptive_channels() { OVERDRAFT } else { 0 };
+        cluster_hash(&env.config.cluster) | dials_back | asks | encrypted | PIECES | overdraft
     }
 
     /// Returns whether this node is still waiting for the dial-back result from its sponsor, the member that

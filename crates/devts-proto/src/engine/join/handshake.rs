@@ -9,8 +9,8 @@ use crate::engine::env::{Env, gossip};
 use crate::engine::rpc::Rpc;
 use crate::engine::{CloseReason, Output, Refusal, Stage, Undeliverable, rpc};
 use crate::id::{Life, LinkId, NodeId};
-use crate::session::{Resume, Resumed};
-use crate::wire::{ENCRYPTED, Frame, Hello, MAX_VERSION, MIN_VERSION, VOTE};
+use crate::session::{Extensions, Resume, Resumed};
+use crate::wire::{ENCRYPTED, Frame, Hello, MAX_VERSION, MIN_VERSION, OVERDRAFT, PIECES, VOTE};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -268,6 +268,11 @@ pub(crate) fn on_resume(env: &mut Env, rpc: &mut Rpc, id: LinkId, down: Option<u
         // This is an old `Resume`, delayed on a stalled stream that the peer has since abandoned.
         return env.close(id, CloseReason::Duplicate);
     }
+    let features = env.links[&id].features;
+    peer.session.set_extensions(Extensions {
+        pieces: features & PIECES != 0,
+        overdraft: features & OVERDRAFT != 0 && env.config.has_adaptive_channels(),
+    });
     // The peer has switched to this link, so the links that it replaced can be closed.
     close_drained(env, life);
     let Some(peer) = env.peers.get_mut(&life.node) else { return };

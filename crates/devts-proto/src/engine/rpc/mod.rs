@@ -134,7 +134,7 @@ impl Rpc {
         let Some(peer) = env.peers.get_mut(&life.node) else { return };
         let mut incoming = Vec::new();
         let held_back = peer.session.has_unacked_refusals();
-        let acked = peer.session.acked(received, &mut incoming);
+        let acked = peer.session.acked(env.now, received, &mut incoming);
         // Sends that this node refused are acknowledged only after the peer has received the refusals. The
         // peer has now received them, so schedule the acknowledgement.
         if held_back && !peer.session.has_unacked_refusals() {
@@ -177,6 +177,10 @@ impl Rpc {
             }
             Incoming::ChannelData { channel, body } => Output::ChannelData { peer, channel, body },
             Incoming::ChannelClosed { channel, why } => Output::ChannelClosed { peer, channel, why },
+            Incoming::ChannelFailed { channel, text } => {
+                env.out.push_back(Output::ChannelFailed { peer, channel, text });
+                Output::ChannelClosed { peer, channel, why: ChannelEnd::PeerGone }
+            }
             Incoming::ChannelRoom { channel } => Output::Room(Room::Channel(peer, channel)),
             Incoming::StateAsked { ask, vector, merge } => Output::StateAsked { from, ask, vector, merge },
             Incoming::StateGiven { ask, vector, state } => {

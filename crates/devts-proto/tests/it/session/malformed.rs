@@ -90,7 +90,10 @@ fn invalid_offsets_credit_and_acknowledgements_are_refused() {
     let many = message(&[0; 100]).repeat(credit / 101 + 1);
     assert_eq!(receive(&mut established(), Lane::Calls, 0, &many), Err(SessionError::Credit));
     assert_eq!(receive(&mut established(), Lane::Calls, 0, &many[..credit]), Ok(()));
-    assert_eq!(established().acked([0, 1, 0], &mut Vec::new()), Err(SessionError::Acknowledgement));
+    assert_eq!(
+        established().acked(Instant::ZERO, [0, 1, 0], &mut Vec::new()),
+        Err(SessionError::Acknowledgement)
+    );
     let mut session = established();
     let mut resume = |generation, peer_generation, received| {
         session.peer_resumed(Resume { generation, peer_generation, received }, &mut Vec::new())

@@ -206,7 +206,7 @@ fn stale_resume_does_not_retransmit_acknowledged_data() {
     session.send(1, b"first", None).unwrap();
     assert_eq!(session.transmit(Lane::Calls, 100).unwrap().1.len(), 9);
     let _ = session.peer_resumed(resume, &mut Vec::new()).unwrap();
-    session.acked([9, 0, 0], &mut Vec::new()).unwrap();
+    session.acked(Instant::ZERO, [9, 0, 0], &mut Vec::new()).unwrap();
     assert!(session.transmit(Lane::Calls, 100).is_none(), "acknowledged data is not retransmitted");
     session.send(1, b"second", None).unwrap();
     assert_eq!(session.transmit(Lane::Calls, 100).unwrap().0, 9);

@@ -1,0 +1,166 @@
+//! Holds back *bulk data*, which is channel messages and large replies, so that other messages can overtake it.
+//!
+//! Nothing overtakes the bytes in a lane, so bulk data enters its lane only as the [`Pacer`] allows, and a large
+//! message does so in pieces. Until then it waits in a *flow*. Each flow is ordered, and the flows of a lane
+//! take turns. A channel is one flow, and so are replies of a similar size. If each reply were a flow, an
+//! overloaded link would advance all of them and complete none in time.
+//!
+//! The credit of a channel bounds its flow. Waiting replies cost the peer its credit for further calls.
+//!
+//! Invariant: while a flow exists, its lane has unacknowledged bytes. Their acknowledgement resumes the flow,
+//! and a session with empty lanes has no backlog.
+
+use super::lane::{Lane, SendBuffer};
+use super::message;
+use super::pacer::Pacer;
+use crate::call::Outcome;
+use crate::id::{ChannelId, RequestId};
+use crate::sorted::SortedMap;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+/// A channel message up to this size need not wait for the turns of other flows.
+const SMALL_MESSAGE: usize = 1024;
+
+/// The fields of a message that may have to wait.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Header {
+    Data(ChannelId),
+    Close(ChannelId),
+    Left(ChannelId),
+    Failure(ChannelId),
+    Reply(RequestId, Outcome),
+}
+
+impl Header {
+    fn flow(self, len: usize) -> u64 {
+        match self {
+            Header::Data(id) | Header::Close(id) | Header::Left(id) | Header::Failure(id) => id.0,
+            Header::Reply(..) => u64::from(len.ilog(4)),
+        }
+    }
+
+    fn ends_channel(self) -> bool {
+        !matches!(self, Header::Data(_) | Header::Reply(..))
+    }
+
+    /// Encodes the fields. The last piece of a message is encoded like a whole message.
+    fn put(self, out: &mut Vec<u8>, is_last: bool) {
+        match self {
+            Header::Data(channel) if is_last => message::put_channel_data(out, channel),
+            Header::Data(channel) => message::put_channel_piece(out, channel),
+            Header::Close(channel) => message::put_channel_close(out, channel),
+            Header::Left(channel) => message::put_channel_left(out, channel),
+            Header::Failure(channel) => message::put_channel_failure(out, channel),
+            Header::Reply(request, outcome) if is_last => message::put_reply(out, request, outcome),
+            Header::Reply(request, _) => message::put_reply_piece(out, request),
+        }
+    }
+}
+
+/// A lane, as its backlog writes to it.
+pub(super) struct PacedLane<'a> {
+    pub(super) lane: Lane,
+    pub(super) buffer: &'a mut SendBuffer,
+    pub(super) pacer: &'a mut Pacer,
+    pub(super) scratch: &'a mut Vec<u8>,
+    pub(super) may_split: bool,
+}
+
+impl PacedLane<'_> {
+    /// Returns how much of a body of `len` bytes goes into the next piece.
+    fn piece_len(&self, header: Header, len: usize) -> usize {
+        if self.may_split && !header.ends_channel() { len.min(self.pacer.batch_len(self.lane)) } else { len }
+    }
+
+    /// Returns the number of bytes that the lane has grown by.
+    fn write(&mut self, header: Header, piece: &[u8], is_last: bool) -> usize {
+        let start = self.buffer.end();
+        header.put(self.scratch, is_last);
+        self.buffer.push(self.scratch, piece);
+        let len = (self.buffer.end() - start) as usize;
+        self.pacer.written(self.lane, len, self.buffer.end());
+        len
+    }
+
+    /// Returns whether a message that is the first of its flow can enter the lane at once.
+    fn admits(&self, header: Header, len: usize) -> bool {
+        match len {
+            _ if header.ends_channel() => true,
+            ..=SMALL_MESSAGE => self.pacer.in_flight(self.lane) < self.pacer.limit(self.lane) / 2 * 3,
+            _ => self.pacer.has_capacity(self.lane) && self.piece_len(header, len) == len,
+        }
+    }
+}
+
+/// The waiting messages of one lane.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    /// No flow is empty. The body of its first message is without the pieces that are already in the lane.
+    flows: SortedMap<u64, VecDeque<(Header, Bytes)>>,
+    /// The keys of `flows`, in the order of their turns.
+    turns: VecDeque<u64>,
+    bytes: usize,
+}
+
+impl Backlog {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns the number of channels that this node has ended without the peer being able to know.
+    pub(super) fn ending_channels(&self) -> usize {
+        self.flows
+            .values()
+            .filter(|flow| flow.back().is_some_and(|(header, _)| header.ends_channel()))
+            .count()
+    }
+
+    pub(super) fn send(&mut self, mut lane: PacedLane<'_>, header: Header, body: &[u8]) {
+        let key = header.flow(body.len());
+        if !self.flows.contains_key(&key) {
+            if lane.admits(header, body.len()) {
+                lane.write(header, body, true);
+                return;
+            }
+            self.turns.push_back(key);
+        }
+        self.flows.entry(key).or_default().push_back((header, Bytes::copy_from_slice(body)));
+        self.bytes += body.len();
+        self.resume(lane);
+    }
+
+    /// Moves messages into the lane while it has capacity.
+    pub(super) fn resume(&mut self, mut lane: PacedLane<'_>) {
+        while lane.pacer.has_capacity(lane.lane)
+            && let Some(key) = self.turns.pop_front()
+        {
+            let flow = self.flows.get_mut(&key).expect("only existing flows take turns");
+            let mut written = 0;
+            while written < lane.pacer.batch_len(lane.lane)
+                && let Some((header, body)) = flow.front_mut()
+            {
+                let piece = body.split_to(lane.piece_len(*header, body.len()));
+                self.bytes -= piece.len();
+                written += lane.write(*header, &piece, body.is_empty());
+                if body.is_empty() {
+                    flow.pop_front();
+                }
+            }
+            if flow.is_empty() {
+                self.flows.remove(&key);
+            } else {
+                self.turns.push_back(key);
+            }
+        }
+    }
+
+    /// Drops the messages of a channel that the peer no longer reads.
+    pub(super) fn discard(&mut self, channel: ChannelId) {
+        if let Some(flow) = self.flows.remove(&channel.0) {
+            self.bytes -= flow.iter().map(|(_, body)| body.len()).sum::<usize>();
+            self.turns.retain(|key| *key != channel.0);
+        }
+    }
+}
