@@ -153,7 +153,7 @@ async fn index(State(page): State<Page>) -> Result<Response, HttpError> {
 }
 
 async fn why(State(page): State<Page>, Path(node): Path<String>) -> Result<String, HttpError> {
-    let id = u64::from_str_radix(&node, 16).ok().and_then(NodeId::new);
+    let id = node.parse::<NodeId>().ok();
     let id = id.ok_or_else(|| HttpError(StatusCode::BAD_REQUEST, format!("{node:?} is not a node id")))?;
     Ok(page.cluster.why(id).await.map_err(unavailable)?.to_string())
 }

@@ -294,7 +294,7 @@ pub mod membership {
 /// You rarely need to name these types. Some of the futures have options, such as [`Emit::include_self`] and
 /// [`Request::timeout`].
 pub mod operations {
-    pub use crate::api::channel::Open;
+    pub use crate::api::channel::{ByteStream, Open};
     pub use crate::api::emit::Emit;
     pub use crate::api::everywhere::confirmation::Confirmation;
     pub use crate::api::everywhere::future::Everywhere;

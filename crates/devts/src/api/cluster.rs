@@ -224,12 +224,12 @@ impl Cluster {
     /// Opens a bidirectional channel to another node. This end sends `Up` and receives `Down`.
     ///
     /// The event is delivered to the peer's handler, in order with sends and requests. The handler obtains
-    /// the other end with [`Context::accept`](crate::Context::accept).
+    /// the other end with [`Context::accept`](crate::Context::accept). `to` may be this node itself.
     ///
     /// # Errors
     ///
-    /// Fails for the same reasons as [`Cluster::send`], and if `to` is this node. The call does not wait for
-    /// the peer, so a peer that does not accept the channel is reported by a later
+    /// Fails for the same reasons as [`Cluster::send`]. The call does not wait for the peer, so the error of
+    /// its handler, or a handler that does not accept the channel, is reported by a later
     /// [`send`](crate::Channel::send) or [`recv`](crate::Channel::recv).
     ///
     /// # Cancel safety

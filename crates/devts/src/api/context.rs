@@ -257,6 +257,9 @@ impl<N> Context<N> {
     /// The type parameters are named from the opener's side: the opener sends `Up`, so this end receives `Up`
     /// and sends `Down`.
     ///
+    /// To refuse the channel, return an error from the handler, before or after this call. The opener gets it as
+    /// [`ChannelError::Remote`].
+    ///
     /// # Errors
     ///
     /// Fails if the event was not sent with [`Cluster::open`], or if the channel has already been accepted.
@@ -265,7 +268,7 @@ impl<N> Context<N> {
         Up: DeserializeOwned,
         Down: Serialize,
     {
-        Channel::accept(&self.handle.core, &mut self.turn)
+        Channel::accept(&self.turn)
     }
 
     /// Spawns a background task that runs concurrently with the node's handlers, and may therefore wait for

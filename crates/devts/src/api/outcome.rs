@@ -95,6 +95,7 @@ fn record(turn: &mut Turn, core: &Core, name: String, failure: Failure) -> Rejec
         turn.note_undecodable(error);
     }
     turn.note_failure(core);
+    turn.opened.iter().for_each(|end| end.fail(failure.line()));
     let rejected = failure.rejected(turn.from, name);
     core.log_line(Level::Debug, "devts::node", &rejected);
     rejected

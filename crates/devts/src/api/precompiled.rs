@@ -40,7 +40,7 @@ impl UntypedContext<'_> {
 
     /// See [`Context::accept`].
     pub fn accept<Up: DeserializeOwned, Down: Serialize>(self) -> Result<Channel<Down, Up>, ChannelError> {
-        Channel::accept(self.core, self.turn)
+        Channel::accept(self.turn)
     }
 }
 

@@ -1,12 +1,12 @@
 //! The state of a running *turn*: one execution of a handler, a hook or a closure. A turn can handle a batch
 //! of events or calls of the same type.
 
+use crate::api::channel::End;
 use crate::api::event_reader::EventReader;
 use crate::api::reply::{Deferred, Replier, Reply, UNTYPED};
 use crate::node_core::Core;
 use crate::node_core::outcomes::EventId;
 use crate::queues::command::Command;
-use crate::queues::endpoint::Endpoint;
 use crate::queues::mailbox::PeerCall;
 use devts_codec::encode::{Codec, CodecError, DecodeError};
 use devts_codec::schema::{Check, RoundTripFn};
@@ -44,7 +44,8 @@ pub(crate) struct Turn {
     pub(crate) unfollowed: usize,
     /// The request whose reply the handler has deferred.
     pub(crate) deferred: Option<(Life, RequestId)>,
-    pub(crate) opened: Option<Arc<Endpoint>>,
+    /// The channel that the current event opens.
+    pub(crate) opened: Option<Arc<End>>,
     pub(crate) undecodable: Option<Box<Undecodable>>,
     /// Whether the rejection passed to the `rejected` hook is expected, and should not be logged as a
     /// warning.

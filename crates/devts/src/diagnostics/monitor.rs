@@ -9,6 +9,8 @@ use std::fmt::Debug;
 /// Callbacks for what happens inside a node. They are called without a lock held, and must neither block nor
 /// panic.
 pub(crate) trait Observer: Debug + Send + Sync {
+    /// The node has chosen its id, and has not contacted a peer yet.
+    fn starting(&self, _id: NodeId) {}
     /// The node has joined as `life`. Events of peers up to `baseline` will not be delivered.
     fn joined(&self, _life: Life, _baseline: &Vector) {}
     /// The node has emitted the event with sequence number `seq`.

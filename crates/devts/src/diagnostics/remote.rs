@@ -317,8 +317,7 @@ pub(crate) mod id {
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<NodeId, D::Error> {
         let text = String::deserialize(deserializer)?;
-        let id = u64::from_str_radix(&text, 16).ok().and_then(NodeId::new);
-        id.ok_or_else(|| D::Error::custom("invalid node id: expected up to 16 hexadecimal digits"))
+        text.parse().map_err(|_| D::Error::custom("invalid node id: expected up to 16 hexadecimal digits"))
     }
 }
 

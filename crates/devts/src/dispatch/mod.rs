@@ -245,9 +245,10 @@ impl Dispatch {
             Item::Forgotten { origin } => self.forget_origin(origin),
             Item::Calls { from, ty, first, more } => self.calls((from, ty), first, more).await,
             Item::Open { from, ty, body, endpoint, cost } => {
-                self.open((from, ty), body, endpoint).await;
+                self.open(Some(from), ty, body, endpoint).await;
                 self.consumed(from.node, 0, cost);
             }
+            Item::OwnOpen { ty, body, endpoint } => self.own_open(ty, body, endpoint).await,
             Item::OwnCall { ty, body, request } => self.own_call(ty, body, request).await,
             Item::Peer(event) => {
                 self.peer(event).await;
@@ -470,7 +471,7 @@ fn waits_for_state(item: &Item) -> bool {
         | Item::Forgotten { .. }
         | Item::Calls { .. }
         | Item::Open { .. }
-        | Item::OwnCall { .. }
+        | Item::OwnCall { .. } | Item::OwnOpen { .. }
         | Item::Peer(_)
         | Item::Rejected(_)
         | Item::Awaited(_)

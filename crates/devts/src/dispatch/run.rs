@@ -2,6 +2,7 @@
 //! (one *turn*), which avoids boxing a future for every event.
 
 use super::{Dispatch, YIELD_AFTER};
+use crate::api::channel::End;
 use crate::api::event_reader::EventReader;
 use crate::api::reply::Replier;
 use crate::api::turn::{Turn, Undecodable};
@@ -11,7 +12,7 @@ use crate::event_set::EventSet;
 use crate::message::definitions::namespace;
 use crate::message::rejected::Rejected;
 use crate::node_core::turn::{Guarded, TurnMarker};
-use crate::queues::command::{Command, Replied};
+use crate::queues::command::Replied;
 use crate::queues::endpoint::Endpoint;
 use crate::queues::mailbox::{Item, PeerCall, RequestTimes};
 use crate::queues::outbox::HandledOwn;
@@ -20,7 +21,7 @@ use crate::sync::oneshot::Sender;
 use bytes::Bytes;
 use devts_codec::encode::Codec;
 use devts_proto::claim::{TypeEntry, event_at};
-use devts_proto::engine::{ChannelEnd, Outcome};
+use devts_proto::engine::Outcome;
 use devts_proto::{Instant, Life, NodeId};
 use log::Level;
 use std::collections::VecDeque;
@@ -170,17 +171,22 @@ impl Dispatch {
         }
     }
 
-    pub(super) async fn open(&mut self, (from, ty): (Life, u16), body: Bytes, endpoint: Arc<Endpoint>) {
-        *self.node.turn() = Turn::new(from);
-        if let Some(target) = self.targets.get(Some(from), ty) {
+    /// Handles the event that opens a channel. `origin` is `None` for this node itself.
+    pub(super) async fn open(&mut self, origin: Option<Life>, ty: u16, body: Bytes, endpoint: Arc<Endpoint>) {
+        *self.node.turn() = Turn::new(self.life_of(origin));
+        if let Some(target) = self.targets.get(origin, ty) {
             endpoint.opened_by(&target.ty.name);
         }
-        self.node.turn().opened = Some(endpoint);
+        self.node.turn().opened = Some(End::new(self.core.clone(), endpoint));
         self.node.turn().reader = EventReader::single(body);
-        self.run_turn(Some(from), ty).await;
-        if let Some(endpoint) = self.node.turn().opened.take() {
-            self.core.command(Command::ChannelClose { endpoint, why: ChannelEnd::NoHandler });
-        }
+        self.run_turn(origin, ty).await;
+        self.node.turn().opened = None;
+    }
+
+    pub(super) async fn own_open(&mut self, ty: u16, body: Bytes, endpoint: Arc<Endpoint>) {
+        let len = body.len();
+        self.open(None, ty, body, endpoint).await;
+        self.release_own(HandledOwn::Call(len));
     }
 
     pub(super) async fn own_call(
@@ -310,6 +316,7 @@ impl Dispatch {
     async fn turn_panicked(&mut self, name: String, text: String) {
         self.panicked(&text);
         self.node.turn().note_failure(&self.core);
+        self.node.turn().opened.iter().for_each(|end| end.fail(format!("panicked: {text}")));
         self.unreadable.panicked = Some(name.clone());
         match self.node.turn().replier.take() {
             Some(replier) => replier.refuse(Outcome::Remote, &format!("panicked: {text}")),

@@ -102,7 +102,10 @@ impl Dispatch {
             Item::OwnEvents { .. } => TurnKind::OwnEvents,
             _ => TurnKind::Other,
         };
-        let is_call = matches!(item, Item::Calls { .. } | Item::Open { .. } | Item::OwnCall { .. });
+        let is_call = matches!(
+            item,
+            Item::Calls { .. } | Item::Open { .. } | Item::OwnCall { .. } | Item::OwnOpen { .. }
+        );
         let is_other = is_call || matches!(item, Item::Job(_) | Item::Peer(_));
         let persistence = &self.persistence;
         // Checksum the state between event handlers and other code (calls, closures, hooks), so that it is

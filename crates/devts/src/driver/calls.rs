@@ -1,17 +1,16 @@
-//! Tracks calls between the outbox and the engine: calls that are parked by backpressure, callers that wait
-//! for a reply or an acknowledgement, and open channels.
+//! Tracks calls between the outbox and the engine: calls that are parked by backpressure, and callers that
+//! wait for a reply or an acknowledgement.
 
+use super::channels::Channels;
 use crate::queues::command::{CallKind, Receipt, Replied, Request};
-use crate::queues::endpoint::{Endpoint, Opening};
 use crate::queues::outbox::OVERHEAD;
 use crate::queues::overload::{Overload, Waiting};
 use crate::sync::oneshot::Sender;
 use bytes::Bytes;
-use devts_proto::engine::{CallError, ChannelEnd, Engine, RequestArgs, RequestError, Undeliverable};
+use devts_proto::engine::{CallError, Engine, RequestArgs, RequestError, Undeliverable};
 use devts_proto::sorted::SortedMap;
-use devts_proto::{ChannelId, Instant, NodeId, RequestId};
+use devts_proto::{Instant, NodeId, RequestId};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 /// The capacity that an empty request queue keeps.
 const KEPT_REQUESTS: usize = 64;
@@ -37,7 +36,7 @@ pub(super) struct Calls {
     /// Sends that wait for an acknowledgement.
     receipts: BTreeMap<u64, Sender<Receipt>>,
     next_receipt: u64,
-    channels: BTreeMap<(NodeId, ChannelId), Channel>,
+    pub(super) channels: Channels,
     /// Sends and channel openings that could not be delivered, as `(receiver, type, reason)`.
     pub(super) failed: Vec<(NodeId, u16, Undeliverable)>,
 }
@@ -78,17 +77,6 @@ impl Congestion {
     }
 }
 
-#[derive(Debug)]
-struct Channel {
-    endpoint: Arc<Endpoint>,
-    /// The messages that are waiting for credit.
-    parked: VecDeque<Bytes>,
-    /// Whether to close the sending side once the parked messages are sent.
-    closing: bool,
-    /// Whether the user has dropped the channel. It is closed once the parked messages are sent.
-    dropped: bool,
-}
-
 /// The arguments of a call.
 #[derive(Clone, Copy)]
 struct Args<'a> {
@@ -99,8 +87,6 @@ struct Args<'a> {
 }
 
 impl Calls {
-    // ---- Sends, requests and channel openings ----
-
     /// Passes a call to the engine. The call is parked (queued here) if the peer's session is full, or if
     /// earlier calls to that peer are parked, so that calls stay in order.
     pub(super) fn call(
@@ -186,7 +172,7 @@ impl Calls {
                 Err(CallError::Full) => return Some(CallKind::Open(opening)),
                 Err(_) => Some(None), // dropping `opening` closes the channel
                 Ok(id) => {
-                    self.opened(engine, opening, id);
+                    self.channels.opened(engine, opening, id);
                     None
                 }
             },
@@ -239,14 +225,6 @@ impl Calls {
             Err(error) => request.tx.send(Err(error)),
         }
         None
-    }
-
-    /// Registers an opened channel and flushes the messages that were sent before it opened.
-    fn opened(&mut self, engine: &mut Engine, opening: Opening, id: ChannelId) {
-        let (endpoint, early) = opening.opened(id);
-        self.add_channel(endpoint.clone(), id, early.messages);
-        self.channel_retry(engine, endpoint.peer, id);
-        early.ends.into_iter().for_each(|why| self.channel_close(engine, &endpoint, why));
     }
 
     /// Cancels a request whose caller has stopped waiting.
@@ -326,124 +304,7 @@ impl Calls {
 
     /// Returns whether no call or channel message is parked.
     pub(super) fn is_empty(&self) -> bool {
-        self.parked.is_empty() && self.channels.values().all(|channel| channel.parked.is_empty())
-    }
-
-    // ---- Channels ----
-
-    /// Returns, for each channel, the bytes that the engine has not accepted yet.
-    pub(super) fn channels_queued(&self) -> impl Iterator<Item = usize> {
-        self.channels.values().map(|channel| channel.endpoint.waiting())
-    }
-
-    /// Returns the peer that has opened the most channels to this node, and their number.
-    pub(super) fn peer_with_most_channels(&self) -> Option<(NodeId, u64)> {
-        let mut counts = SortedMap::<NodeId, u64>::new();
-        let opened_by_peer = self.channels.keys().filter(|(_, id)| id.0 % 2 == 1);
-        opened_by_peer.for_each(|(peer, _)| *counts.entry(*peer).or_default() += 1);
-        counts.into_iter().max_by_key(|(_, count)| *count)
-    }
-
-    /// Registers an open channel along with its parked messages.
-    pub(super) fn add_channel(&mut self, endpoint: Arc<Endpoint>, id: ChannelId, parked: VecDeque<Bytes>) {
-        self.channels
-            .insert((endpoint.peer, id), Channel { endpoint, parked, closing: false, dropped: false });
-    }
-
-    pub(super) fn channel_send(&mut self, engine: &mut Engine, endpoint: &Arc<Endpoint>, body: &[u8]) {
-        let body = Bytes::copy_from_slice(body);
-        let Some(id) = endpoint.id() else {
-            return endpoint.before_open(|early| early.messages.push_back(body));
-        };
-        let Some(channel) = self.channel(endpoint, id) else { return };
-        channel.parked.push_back(body);
-        self.channel_retry(engine, endpoint.peer, id);
-    }
-
-    /// Passes parked messages to the engine, and then closes the channel if that was requested.
-    pub(super) fn channel_retry(&mut self, engine: &mut Engine, peer: NodeId, id: ChannelId) {
-        let Some(channel) = self.channels.get_mut(&(peer, id)) else { return };
-        while let Some(body) = channel.parked.front() {
-            if engine.channel_send(peer, id, body).is_err() {
-                return; // out of credit, or closed: that is reported after the peer's last messages
-            }
-            channel.endpoint.accepted(body.len() + OVERHEAD);
-            channel.parked.pop_front();
-        }
-        if channel.closing {
-            engine.channel_close(peer, id, ChannelEnd::Closed);
-        }
-        if channel.dropped {
-            engine.channel_close(peer, id, ChannelEnd::PeerGone);
-        }
-        if channel.dropped || (channel.closing && channel.endpoint.is_over()) {
-            self.channels.remove(&(peer, id));
-        }
-    }
-
-    /// Returns the channel with this id if it still belongs to `endpoint`. A restarted peer reuses channel
-    /// ids.
-    fn channel(&mut self, endpoint: &Arc<Endpoint>, id: ChannelId) -> Option<&mut Channel> {
-        self.channels.get_mut(&(endpoint.peer, id)).filter(|channel| Arc::ptr_eq(&channel.endpoint, endpoint))
-    }
-
-    /// Closes a channel that the user closed or dropped, or that no handler accepted.
-    pub(super) fn channel_close(&mut self, engine: &mut Engine, endpoint: &Arc<Endpoint>, why: ChannelEnd) {
-        let Some(id) = endpoint.id() else { return endpoint.before_open(|early| early.ends.push(why)) };
-        let Some(channel) = self.channel(endpoint, id) else { return };
-        match why {
-            ChannelEnd::NoHandler => {
-                engine.channel_close(endpoint.peer, id, why);
-                self.channels.remove(&(endpoint.peer, id));
-                return;
-            }
-            ChannelEnd::Closed => channel.closing = true,
-            _ => {
-                // Return the credit for unread messages. Otherwise a peer that is blocked on sending might
-                // never get to read our last messages.
-                channel.dropped = true;
-                for len in channel.endpoint.take_unread() {
-                    engine.channel_consumed(endpoint.peer, id, len);
-                }
-            }
-        }
-        self.channel_retry(engine, endpoint.peer, id);
-    }
-
-    /// Returns the credit of a message that the user has read.
-    pub(super) fn channel_consumed(&mut self, engine: &mut Engine, endpoint: &Arc<Endpoint>, bytes: usize) {
-        if let Some(id) = endpoint.id().filter(|id| self.channel(endpoint, *id).is_some()) {
-            engine.channel_consumed(endpoint.peer, id, bytes);
-        }
-    }
-
-    pub(super) fn channel_data(&self, engine: &mut Engine, peer: NodeId, id: ChannelId, body: Bytes) {
-        match self.channels.get(&(peer, id)) {
-            Some(channel) if channel.dropped => engine.channel_consumed(peer, id, body.len()),
-            Some(channel) => channel.endpoint.arrived(body),
-            None => {}
-        }
-    }
-
-    pub(super) fn channel_closed(&mut self, peer: NodeId, id: ChannelId, why: ChannelEnd) {
-        let Some(channel) = self.channels.get_mut(&(peer, id)) else { return };
-        channel.endpoint.end(why);
-        if why != ChannelEnd::Closed {
-            channel.parked.clear(); // the peer no longer accepts messages
-        }
-        // After a half-close by the peer, the user may still send or close.
-        let done = why != ChannelEnd::Closed || channel.closing || channel.dropped;
-        if done && channel.parked.is_empty() {
-            self.channels.remove(&(peer, id));
-        }
-    }
-}
-
-/// Closes all channels. Callers that wait for a reply or an acknowledgement get an error when their oneshot
-/// sender is dropped.
-impl Drop for Calls {
-    fn drop(&mut self) {
-        self.channels.values().for_each(|channel| channel.endpoint.end(ChannelEnd::PeerGone));
+        self.parked.is_empty() && self.channels.are_flushed()
     }
 }
 

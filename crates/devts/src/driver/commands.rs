@@ -91,10 +91,11 @@ impl Driver {
             }
             Command::ReplyOwn { tx, reply } => tx.send(reply),
             Command::Deferred { to, request } => engine.deferred(to, request),
-            Command::ChannelSend { endpoint, body } => calls.channel_send(engine, &endpoint, &bodies[body]),
+            Command::OpenOwn(ends) => calls.channels.own.open(ends),
+            Command::ChannelSend { endpoint, body } => calls.channels.send(engine, &endpoint, &bodies[body]),
             Command::Announce(announcement) => announcement.send(engine),
-            Command::ChannelClose { endpoint, why } => calls.channel_close(engine, &endpoint, why),
-            Command::ChannelConsumed { endpoint, bytes } => calls.channel_consumed(engine, &endpoint, bytes),
+            Command::ChannelClose { endpoint, why } => calls.channels.close(engine, &endpoint, why),
+            Command::ChannelConsumed { endpoint, bytes } => calls.channels.consumed(engine, &endpoint, bytes),
             Command::SetInfo(Published { info, schema }) => {
                 self.core.infos.learn_own(self.core.node, &info, &schema);
                 engine.set_info(info);

@@ -9,6 +9,7 @@ mod answers;
 pub(crate) mod auto_address;
 mod buffer;
 mod calls;
+mod channels;
 mod close;
 mod commands;
 pub(crate) mod descriptors;
@@ -23,6 +24,7 @@ mod member_log;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod outputs;
+mod own_channels;
 pub(crate) mod port;
 pub(crate) mod resolver;
 mod reunion;

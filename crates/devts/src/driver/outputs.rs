@@ -137,12 +137,15 @@ impl Driver {
             Output::Room(Room::Events) => self.core.driver.wake(),
             Output::Room(Room::Calls(peer)) => self.calls.unblocked.push(peer),
             Output::Room(Room::Channel(peer, channel)) => {
-                self.calls.channel_retry(&mut self.engine, peer, channel);
+                self.calls.channels.retry(&mut self.engine, peer, channel);
             }
             Output::ChannelData { peer, channel, body } => {
-                self.calls.channel_data(&mut self.engine, peer, channel, body);
+                self.calls.channels.on_data(&mut self.engine, peer, channel, body);
             }
-            Output::ChannelClosed { peer, channel, why } => self.calls.channel_closed(peer, channel, why),
+            Output::ChannelFailed { peer, channel, text } => {
+                self.calls.channels.on_failure(peer, channel, text)
+            }
+            Output::ChannelClosed { peer, channel, why } => self.calls.channels.on_closed(peer, channel, why),
             Output::StateAsked { from, ask: request_id, vector, merge } => {
                 let deadline = now + self.core.config.donor_timeout;
                 self.state_requests.add(deadline, from, request_id);
@@ -367,7 +370,7 @@ impl Driver {
             }
             Call::Open { channel, ty, body } => {
                 let endpoint = Arc::new(Endpoint::new(from, Some(channel)));
-                self.calls.add_channel(endpoint.clone(), channel, VecDeque::new());
+                self.calls.channels.add(endpoint.clone(), channel, VecDeque::new());
                 return self.pass(Item::Open { from, ty, body, endpoint, cost });
             }
             other => return debug_assert!(false, "unhandled call type: {other:?}"),

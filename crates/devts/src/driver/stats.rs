@@ -14,13 +14,13 @@ impl Driver {
         let core = &self.core;
         let engine = &self.engine;
         let counted = NodeCounters { engine: engine.counters(), ..*core.counted() };
-        let channel = core.config.engine.channel_window;
+        let channel = core.config.engine.initial_channel_window();
         let connections = self.links.len() + self.core.closing_streams.count();
         let [batch, calls, itself] = core.outbox().queues();
         let mut queues = vec![
             batch,
             calls,
-            Queue::new("channels", Unit::Bytes, Some(channel), self.calls.channels_queued())
+            Queue::new("channels", Unit::Bytes, Some(channel), self.calls.channels.queued())
                 .refused(counted.channels_full),
         ];
         queues.extend(engine.queues());

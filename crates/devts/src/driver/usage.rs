@@ -28,7 +28,7 @@ impl Driver {
             "At the limit, no node or guest can join. Raise `engine.max_members`, or run fewer nodes".into()
         });
 
-        let busiest = self.calls.peer_with_most_channels();
+        let busiest = self.calls.channels.peer_with_most_channels();
         core.report_usage("channels", busiest.map_or(0, |(_, count)| count), MAX_PEER_CHANNELS, || {
             let peer = busiest.map(|(peer, _)| peer.to_string()).unwrap_or_default();
             format!("At the limit, further channels from node {peer} are closed. Drop those that are unused")

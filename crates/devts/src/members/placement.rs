@@ -14,7 +14,8 @@ impl View {
     ///
     /// - Nodes with the same view get the same order, in every release.
     /// - A member that joins takes an equal share of the keys, and one that leaves gives up its own. No other
-    ///   key moves. A node that restarts with a new id counts as a different member.
+    ///   key moves. A node that restarts with a new id counts as a different member, which
+    ///   [`Builder::keep_id`](crate::Builder::keep_id) prevents.
     /// - While views differ, a key can have several owners: briefly after a join or a failure, and on each
     ///   side of a partition for as long as it lasts. Use a lease if there must never be two.
     /// - No state moves with a key. The new owner starts without it.

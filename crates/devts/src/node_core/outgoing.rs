@@ -6,7 +6,8 @@ use crate::diagnostics::queries::is_query;
 use crate::message::applied::Emitted;
 use crate::message::definitions::{self, EventType};
 use crate::message::event::Event;
-use crate::queues::command::CallKind;
+use crate::queues::command::{CallKind, Command};
+use crate::queues::endpoint::Opening;
 use crate::queues::mailbox::{Item, RequestTimes};
 use crate::queues::outbox::{Caller, Outbox, Refused};
 use crate::traces::{self, TRACEPARENT, TraceContext};
@@ -321,7 +322,7 @@ impl Core {
             self.mailbox.push(Item::OwnCall { ty, body, request: None });
             Ok(())
         })?;
-        let is_request = matches!(kind, Some(CallKind::Request(_)));
+        let is_request = matches!(kind, Some(CallKind::Request(_) | CallKind::Open(_)));
         let body = Bytes::from(outbox.call_self(&event, is_request, caller)?);
         let (request, receipt) = match kind.take() {
             Some(CallKind::Request(request)) => {
@@ -329,8 +330,16 @@ impl Core {
                 (Some((request.tx, RequestTimes { arrived, deadline: request.deadline })), None)
             }
             Some(CallKind::Send(receipt)) => (None, receipt),
-            // Opening a channel to this node itself is rejected before it gets here.
-            Some(CallKind::Open(_)) | None => (None, None),
+            Some(CallKind::Open(opening)) => {
+                let endpoint = opening.endpoint().counterpart();
+                // The driver must know both ends before the handler can use its own.
+                let is_first = outbox.push(Command::OpenOwn([opening, Opening::new(endpoint.clone())]));
+                self.mailbox.push(Item::OwnOpen { ty, body, endpoint });
+                drop(outbox);
+                self.driver.queued(is_first);
+                return Ok(());
+            }
+            None => (None, None),
         };
         if self.mailbox.push(Item::OwnCall { ty, body, request }) {
             receipt.into_iter().for_each(|receipt| receipt.send(Ok(())));

@@ -28,6 +28,11 @@ const ORDINARY_REQUESTS: Duration = Duration::from_secs(2);
 
 /// The output of a future for [`Process::run_until`]: `()`, or a `Result` whose error converts to a boxed
 /// error.
+#[diagnostic::on_unimplemented(
+    message = "the server of `run_until` must return `()` or a `Result`, not `{Self}`",
+    note = "an endless `loop` needs a return type: move it into `async fn serve(..) -> devts::Result`, and pass \
+            `serve(..)`"
+)]
 pub trait Outcome {
     /// Converts the output to the result of `run_until`.
     ///
@@ -59,6 +64,9 @@ impl Process {
     ///
     /// To finish the requests that are in flight by then, give the server [`Process::shutdown_signal`].
     /// It then gets another 5 s, after which its future is dropped.
+    ///
+    /// Put an accept loop into a function such as `async fn serve(..) -> devts::Result`. In an `async` block, an
+    /// endless `loop` has no usable return type.
     ///
     /// Under systemd, this sends `READY=1` as soon as the process [can serve](Process::can_serve). If that
     /// takes longer than 40 s, or the program never calls this method, `READY=1` is sent anyway, so that the

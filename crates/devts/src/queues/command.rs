@@ -81,6 +81,8 @@ pub(crate) enum Command {
         to: Life,
         request: RequestId,
     },
+    /// Connects the two ends of a channel from this node to itself.
+    OpenOwn([Opening; 2]),
     ChannelSend {
         endpoint: Arc<Endpoint>,
         body: Body,

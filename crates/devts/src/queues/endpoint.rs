@@ -17,10 +17,13 @@ use std::task::{Context, Poll, Waker};
 #[derive(Debug)]
 pub(crate) struct Endpoint {
     pub(crate) peer: NodeId,
-    /// The peer's incarnation when the channel was opened.
-    life: Life,
+    /// The peer's incarnation when the channel was opened, or `None` if the peer is this node itself.
+    life: Option<Life>,
     /// Whether this node opened the channel.
-    is_opener: bool,
+    pub(crate) is_opener: bool,
+    /// The error of this node's handler for the opening event, and that of the peer's.
+    pub(crate) own_failure: OnceLock<String>,
+    pub(crate) peer_failure: OnceLock<String>,
     /// The name of the event that opened the channel.
     event: OnceLock<String>,
     /// Set once the schema of the outgoing messages has been sent.
@@ -62,6 +65,10 @@ impl Opening {
         Opening(Some(endpoint))
     }
 
+    pub(crate) fn endpoint(&self) -> &Arc<Endpoint> {
+        self.0.as_ref().expect("only `opened` takes the endpoint")
+    }
+
     /// Marks the channel as open. Returns the operations that were buffered until now.
     pub(crate) fn opened(mut self, id: ChannelId) -> (Arc<Endpoint>, PendingOps) {
         let endpoint = self.0.take().expect("a channel is opened only once");
@@ -87,13 +94,36 @@ impl Endpoint {
     pub(crate) fn new(life: Life, id: Option<ChannelId>) -> Endpoint {
         Endpoint {
             peer: life.node,
-            life,
+            life: Some(life),
             is_opener: id.is_none(),
+            own_failure: OnceLock::new(),
+            peer_failure: OnceLock::new(),
             event: OnceLock::new(),
             schema_sent: AtomicBool::new(false),
             compared: AtomicBool::new(false),
             state: Mutex::new(State { id, ..State::default() }),
         }
+    }
+
+    /// Creates one end of a channel from a node to itself. As between two nodes, the opener has an even id, and
+    /// the other end the next odd one.
+    pub(crate) fn to_itself(node: NodeId, id: ChannelId) -> Endpoint {
+        Endpoint { life: None, is_opener: id.0 & 1 == 0, ..Endpoint::new(Life { node, boot: 0 }, Some(id)) }
+    }
+
+    pub(crate) fn is_to_itself(&self) -> bool {
+        self.life.is_none()
+    }
+
+    /// Returns the ids of this end and of the other end of a channel from the node to itself.
+    pub(crate) fn own_ids(&self) -> [ChannelId; 2] {
+        let id = self.id().expect("such an end is created with its id");
+        [id, ChannelId(id.0 ^ 1)]
+    }
+
+    /// Creates the other end of a channel from the node to itself.
+    pub(crate) fn counterpart(&self) -> Arc<Endpoint> {
+        Arc::new(Endpoint::to_itself(self.peer, self.own_ids()[1]))
     }
 
     /// Sets the name of the event that opens the channel.
@@ -183,12 +213,12 @@ impl Endpoint {
 
     // ---- Called by the user's handle ----
 
-    /// Closes the sending side. Returns whether it was open.
-    pub(crate) fn shut(&self) -> bool {
+    /// Closes the sending side, or returns why it is already closed.
+    pub(crate) fn shut(&self) -> Result<(), ChannelEnd> {
         let mut state = lock(&self.state);
-        let first = state.shut.is_none();
+        let earlier = state.shut;
         state.shut.get_or_insert(ChannelEnd::Closed);
-        first
+        earlier.map_or(Ok(()), Err)
     }
 
     /// Returns whether both directions are closed.
@@ -303,6 +333,6 @@ mod tests {
         assert_eq!(endpoint.poll_capacity(10, None), Err(None));
         endpoint.accepted(1);
         assert_eq!(endpoint.poll_capacity(10, None), Ok(()));
-        assert!(endpoint.shut() && !endpoint.shut());
+        assert_eq!([endpoint.shut(), endpoint.shut()], [Ok(()), Err(ChannelEnd::Closed)]);
     }
 }

@@ -102,6 +102,8 @@ pub(crate) enum Item {
     Open { from: Life, ty: u16, body: Bytes, endpoint: Arc<Endpoint>, cost: usize },
     /// A send or request from this node to itself.
     OwnCall { ty: u16, body: Bytes, request: Option<(Sender<Replied>, RequestTimes)> },
+    /// A call that opens a channel from this node to itself.
+    OwnOpen { ty: u16, body: Bytes, endpoint: Arc<Endpoint> },
     /// A membership change or other notification for the `peer` hook.
     Peer(PeerEvent),
     /// A notification for the `rejected` hook.
@@ -171,7 +173,14 @@ impl Item {
 
     /// Returns whether the item is a closure or a self-addressed message. These keep their relative order.
     pub(crate) fn is_own(&self) -> bool {
-        matches!(self, Item::OwnEvents { .. } | Item::OwnCall { .. } | Item::OwnTypes(_) | Item::Job(_))
+        matches!(
+            self,
+            Item::OwnEvents { .. }
+                | Item::OwnCall { .. }
+                | Item::OwnOpen { .. }
+                | Item::OwnTypes(_)
+                | Item::Job(_)
+        )
     }
 
     /// Returns whether the item has a request whose deadline has passed.
@@ -190,7 +199,7 @@ impl Item {
             Item::Calls { first, more, .. } => first.cost + more.iter().map(|call| call.cost).sum::<usize>(),
             Item::Open { cost, .. } => *cost,
             Item::OwnEvents { events, .. } => events.len(),
-            Item::OwnCall { body, .. } => body.len(),
+            Item::OwnCall { body, .. } | Item::OwnOpen { body, .. } => body.len(),
             _ => 0,
         }
     }

@@ -68,13 +68,22 @@ impl MessageSchemas {
         schemas.insert(kind, schema.lines().map(Layout::parse).collect());
     }
 
-    /// Checks whether a peer's messages can be decoded as `T`. Returns `None` if the peer's schema is not
-    /// known yet.
-    pub(crate) fn compare<T: DeserializeOwned>(&self, peer: Life, kind: &str) -> Option<Result<(), String>> {
+    /// Returns the types that a peer sends, or this node itself if `peer` is `None`.
+    fn written_by(&self, peer: Option<Life>, kind: &str) -> Option<Vec<Layout>> {
+        let Some(peer) = peer else { return lock(&self.written).get(kind).cloned() };
         let peers = lock(&self.peers);
         let (_, schemas) = peers.get(&peer.node).filter(|(boot, _)| *boot == peer.boot)?;
-        let written = schemas.get(kind)?.clone();
-        drop(peers);
+        schemas.get(kind).cloned()
+    }
+
+    /// Checks whether a peer's messages can be decoded as `T`. Returns `None` if the peer's schema is not
+    /// known yet.
+    pub(crate) fn compare<T: DeserializeOwned>(
+        &self,
+        peer: Option<Life>,
+        kind: &str,
+    ) -> Option<Result<(), String>> {
+        let written = self.written_by(peer, kind)?;
         let key = (kind.to_owned(), type_name::<T>());
         let known = lock(&self.read).get(&key).cloned();
         let read = known.unwrap_or_else(|| Layout::parse(&schema::of_decoded::<T>()));
@@ -106,18 +115,30 @@ mod tests {
         let life = |boot| Life { node: NodeId::new(1).unwrap(), boot };
         let schema = there.write("a", &None::<u32>).unwrap();
         here.learn(life(1), "a".into(), &schema, |_| true);
-        assert_eq!(here.compare::<Option<i64>>(life(1), "a"), Some(Ok(())), "only a `None` is known yet");
+        assert_eq!(
+            here.compare::<Option<i64>>(Some(life(1)), "a"),
+            Some(Ok(())),
+            "only a `None` is known yet"
+        );
         let schema = there.write("a", &Some(1u32)).unwrap();
         assert_eq!(there.write("a", &Some(2u32)), None);
         here.learn(life(1), "a".into(), &schema, |_| true);
-        let misread = here.compare::<Option<i64>>(life(1), "a").unwrap().unwrap_err();
+        let misread = here.compare::<Option<i64>>(Some(life(1)), "a").unwrap().unwrap_err();
         assert!(misread.starts_with("u32 is read as i64"), "{misread}");
-        assert_eq!(here.compare::<Option<u64>>(life(1), "a"), Some(Ok(())));
-        assert_eq!(here.compare::<Option<i64>>(life(2), "a"), None, "another process may write another type");
-        assert_eq!(here.compare::<Option<i64>>(life(1), "b"), None);
+        assert_eq!(here.compare::<Option<u64>>(Some(life(1)), "a"), Some(Ok(())));
+        assert_eq!(
+            here.compare::<Option<i64>>(Some(life(2)), "a"),
+            None,
+            "another process may write another type"
+        );
+        assert_eq!(here.compare::<Option<i64>>(Some(life(1)), "b"), None);
         let schema = there.write("a", &Some(1i64)).unwrap();
         here.learn(life(1), "a".into(), &schema, |_| true);
-        assert_eq!(here.compare::<Option<i64>>(life(1), "a"), Some(Ok(())), "the peer sends both types");
-        assert!(here.compare::<Option<f32>>(life(1), "a").unwrap().is_err());
+        assert_eq!(
+            here.compare::<Option<i64>>(Some(life(1)), "a"),
+            Some(Ok(())),
+            "the peer sends both types"
+        );
+        assert!(here.compare::<Option<f32>>(Some(life(1)), "a").unwrap().is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! Runs a cluster in a simulated world, one node per machine. A restarted node keeps its id and disk.
+//! Runs a cluster in a simulated world, one node per machine. A restarted node keeps its disk.
 
 mod process;
 
@@ -16,6 +16,7 @@ use devts_rt::{BoxFuture, Runtime};
 use devts_sim::{Fault, FaultError, Machine, MachineId, Plan, World};
 use process::supervise;
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -78,6 +79,7 @@ struct Inner<N> {
     /// The restart policy set with [`SimCluster::restart_if`], if any.
     restart_if: Mutex<Option<RestartIf>>,
     slots: Mutex<Vec<Slot<N>>>,
+    has_real_ids: AtomicBool,
 }
 
 /// A machine and the state of the node that runs on it.
@@ -191,6 +193,7 @@ impl<N: Node> SimCluster<N> {
             ended: Mutex::default(),
             restart_if: Mutex::default(),
             slots: Mutex::new(slots),
+            has_real_ids: AtomicBool::new(false),
         }))
     }
 
@@ -200,6 +203,11 @@ impl<N: Node> SimCluster<N> {
 
     pub(crate) fn after_turns(&self, call_observers: AfterTurn<N>) {
         lock(&self.0.after_turn).push(call_observers);
+    }
+
+    /// Lets nodes choose their ids as in production. See [`Sim::real_ids`](super::Sim::real_ids).
+    pub fn real_ids(&self) {
+        self.0.has_real_ids.store(true, Relaxed);
     }
 
     /// Returns the world that the cluster runs in.

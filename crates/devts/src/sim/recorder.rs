@@ -13,7 +13,7 @@ use devts_proto::claim::Vector;
 use devts_proto::engine::Undeliverable;
 use devts_proto::{Life, NodeId};
 use devts_sim::{Change, NOBODY, Tracer, What};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -76,6 +76,8 @@ struct Records {
     delivery: DeliveryCheck,
     counts: Counts,
     notes: Vec<String>,
+    /// The machine on which each observed node has last started.
+    machines: BTreeMap<NodeId, u16>,
 }
 
 impl fmt::Debug for Recorder {
@@ -111,6 +113,20 @@ impl Recorder {
     /// Limits the delivery check to the events that observed nodes emit.
     pub(crate) fn allow_unobserved_nodes(&self) {
         self.records().delivery.allow_unobserved_nodes();
+    }
+
+    /// An id without an observed node is taken to be a [default id](id_of).
+    pub(crate) fn machine_of(&self, id: NodeId) -> u16 {
+        let known = self.records().machines.get(&id).copied();
+        known.or_else(|| u16::try_from(id.get() - 1).ok()).unwrap_or(NOBODY)
+    }
+
+    /// Returns the name of a node's machine, or its id if the machine is not known.
+    pub(crate) fn name_of(&self, id: NodeId) -> String {
+        match self.machine_of(id) {
+            NOBODY => id.to_string(),
+            machine => format!("n{}", machine + 1),
+        }
     }
 
     pub(crate) fn counts(&self) -> Counts {
@@ -249,6 +265,10 @@ impl ProcessObserver {
 }
 
 impl Observer for ProcessObserver {
+    fn starting(&self, id: NodeId) {
+        self.recorder.records().machines.insert(id, self.machine);
+    }
+
     fn joined(&self, life: Life, baseline: &Vector) {
         *lock(&self.life) = Some(life);
         self.record(What::Joined { machine: self.machine, boot: self.start });
@@ -302,13 +322,17 @@ impl Observer for ProcessObserver {
             PeerEvent::Incompatible(_) | PeerEvent::DuplicateId { .. } => return,
         };
         self.recorder.count(|counts| counts.views += 1);
-        self.record(What::Member { machine: self.machine, about: machine_of(event.id()), change });
+        self.record(What::Member {
+            machine: self.machine,
+            about: self.recorder.machine_of(event.id()),
+            change,
+        });
     }
 
     fn undeliverable(&self, to: NodeId, name: &str, why: Undeliverable) {
         self.recorder.count(|counts| counts.undeliverable += 1);
         let reason = crate::message::rejected::reason(why);
-        let text = format!("{name} cannot be delivered to n{}: {reason}", u32::from(machine_of(to)) + 1);
+        let text = format!("{name} cannot be delivered to {}: {reason}", self.recorder.name_of(to));
         self.record(What::Note { machine: self.machine, text: text.into() });
     }
 
@@ -317,11 +341,7 @@ impl Observer for ProcessObserver {
     }
 }
 
-/// Returns the id of the node on a machine: 1 for `n1`, and so on.
+/// Returns the default id of the node on a machine: 1 for `n1`, and so on.
 pub(crate) fn id_of(machine: usize) -> NodeId {
     NodeId::new(machine as u64 + 1).expect("the id is nonzero")
-}
-
-fn machine_of(id: NodeId) -> u16 {
-    u16::try_from(id.get() - 1).unwrap_or(NOBODY)
 }

@@ -207,6 +207,18 @@ impl<N: Node> Sim<N> {
         self.set_cluster(SimCluster::of_processes(&self.world, count, start))
     }
 
+    /// Lets nodes choose their ids as in production: at random, and anew at each start unless they use
+    /// [`Builder::data`] or [`Builder::keep_id`]. Call it if your nodes place data or keep state by node id.
+    ///
+    /// By default, `n1` always has the id 1, which is easier to read but hides a dependence on stable ids.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the nodes have not been set yet.
+    pub fn real_ids(&mut self) {
+        self.cluster().real_ids();
+    }
+
     pub(super) fn set_cluster(&mut self, cluster: SimCluster<N>) -> Run<N> {
         assert!(
             self.cluster.is_none(),

@@ -1,7 +1,7 @@
 //! Checks whether a cluster has settled, and lists the missing members and unhandled events if it has not.
 
 use super::cluster::SimCluster;
-use super::recorder::id_of;
+use super::recorder::Recorder;
 use crate::api::node::Node;
 use crate::members::member::Member;
 use crate::members::views::View;
@@ -61,7 +61,7 @@ impl<N: Node> SimCluster<N> {
                 let observed = view.iter().filter(|member| member.kind == handle.core.kind);
                 view = View::new(view.version(), observed.cloned().collect());
             }
-            missing.extend(view_difference(*node, &view, &lives));
+            missing.extend(view_difference(self.recorder(), *node, &view, &lives));
         }
         missing.extend(self.recorder().missing(&lives));
         shorten(missing)
@@ -110,7 +110,7 @@ impl<N: Node> SimCluster<N> {
 }
 
 /// Describes how a node's view differs from the set of running nodes, or returns `None` if they match.
-fn view_difference(node: usize, view: &View, lives: &BTreeSet<Life>) -> Option<String> {
+fn view_difference(recorder: &Recorder, node: usize, view: &View, lives: &BTreeSet<Life>) -> Option<String> {
     // Fast path: both are sorted, so compare them pairwise. With a thousand nodes, each check compares a
     // million members.
     let ready = |member: &Member| member.ready || member.kind == GUEST; // guests need no state transfer
@@ -118,7 +118,7 @@ fn view_difference(node: usize, view: &View, lives: &BTreeSet<Life>) -> Option<S
     if view.len() == lives.len() && view.iter().zip(lives).all(same) {
         return None;
     }
-    let name = |life: &Life| format!("n{}", life.node.get());
+    let name = |life: &Life| recorder.name_of(life.node);
     let known = |life: &Life| view.iter().any(|member| member.life() == *life);
     let absent: Vec<String> = lives.iter().filter(|life| !known(life)).map(name).collect();
     let stale = view.iter().filter(|member| !lives.contains(&member.life()));
@@ -132,7 +132,7 @@ fn view_difference(node: usize, view: &View, lives: &BTreeSet<Life>) -> Option<S
         .filter(|(_, names)| !names.is_empty())
         .map(|(word, names)| format!("{word} {}", names.join(", ")))
         .collect();
-    let me = id_of(node).get();
+    let me = node + 1;
     (!parts.is_empty()).then(|| format!("n{me} sees {} of {}: {}", view.len(), lives.len(), parts.join("; ")))
 }
 

@@ -326,13 +326,31 @@ impl<N: Node> Builder<N> {
         self
     }
 
-    /// Sets the node's id. By default the id is random.
+    /// Sets the node's id. By default, each start chooses a random id, unless the node has stored one with
+    /// [`Builder::data`] or [`Builder::keep_id`].
     ///
     /// A process that starts with the id of a killed process replaces it immediately. If the previous process
     /// is still running, the new one waits for it to exit, and fails with [`JoinError::IdInUse`] when the
     /// join timeout expires.
     pub fn node_id(mut self, id: NodeId) -> Self {
         self.options.id = Some(id);
+        self
+    }
+
+    /// Stores the node's id in this directory, so that a restart keeps it. Use it for a node that manages its own
+    /// files, and places data by node id. A node with [`Builder::data`] already keeps its id.
+    ///
+    /// Give the id a directory of its own, on the same volume as the files. A node that loses them then returns as
+    /// a new member. As with `data`, the directory is locked while the node runs, and the join fails if the
+    /// directory belongs to another cluster or kind, or is a copy of that of a running node.
+    ///
+    /// ```no_run
+    /// # async fn example(process: devts::Process, blobs: impl devts::Node) -> devts::Result {
+    /// let node = process.join(blobs).keep_id(process.path("id")?).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn keep_id(mut self, directory: impl Into<PathBuf>) -> Self {
+        self.options.id_directory = Some(directory.into());
         self
     }
 

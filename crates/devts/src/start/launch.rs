@@ -50,6 +50,7 @@ pub(super) fn launch(
     fault.map_or(Ok(()), |fault| Err(JoinError::Events(fault)))?;
     let seed = random(&*runtime)?;
     let life = new_life(&*runtime, options.id, data.as_ref())?;
+    options.monitor.starting(life.node);
     let origins = options.origins();
     let may_start_alone = options.may_start_alone();
     let is_id_stored = data.is_some() && options.id.is_none();
@@ -63,7 +64,8 @@ pub(super) fn launch(
         let delay = START_ALONE_AFTER.min(config.join_timeout / 2);
         engine.found_alone_at(Instant::from_origin(runtime.now()) + delay);
     }
-    let (journal, mut stored) = data.unzip();
+    let (journal, stored) = data.unzip();
+    let mut stored = stored.filter(|_| options.data.is_some());
     let log = stored.as_mut().map(|stored| recovery::resume(&mut engine, &origins, stored));
     if let Some(rule) = options.rule {
         engine.admit_by(move |claim, names| rule.evaluate(claim, names));
@@ -81,7 +83,7 @@ pub(super) fn launch(
         runtime,
         transport,
         monitor: options.monitor,
-        log: log.clone(),
+        log,
         handled: entries.iter().map(|entry| HandledEvent::new(&entry.name, entry.typed.as_ref())).collect(),
     };
     let core = Arc::new(Core::new(parts));
@@ -96,9 +98,7 @@ pub(super) fn launch(
     }
     let hosted = host(core.clone(), seed ^ 1);
     let dispatch = Dispatch::new(core.clone(), hosted, (entries, state_hooks), stored);
-    if let Some((journal, log)) = journal.zip(log) {
-        core.tasks.spawn(writer::run(core.clone(), log, journal));
-    }
+    journal.into_iter().for_each(|journal| spawn_journal(&core, journal));
     let dispatch = spawn_dispatch(&core, dispatch);
     let port = start_accepting(&core, options.port, listener, options.id.is_some(), &mut engine);
     let secure = options.security.and_then(|protection| protection.secure(&core));
@@ -112,6 +112,17 @@ fn complete_config(mut config: Config, security: Option<&Protection>) -> Config 
     config.engine.checksum = crc32c::crc32c_append;
     config.engine.encrypted = security.is_some_and(Protection::encrypts);
     config
+}
+
+/// A journal that only keeps the id is never written. Its task holds the directory's lock until the node stops.
+fn spawn_journal(core: &Arc<Core>, journal: Journal) {
+    match core.log.clone() {
+        Some(log) => core.tasks.spawn(writer::run(core.clone(), log, journal)),
+        None => core.tasks.spawn(async move {
+            let _locked = journal;
+            std::future::pending().await
+        }),
+    };
 }
 
 fn spawn_dispatch(core: &Arc<Core>, dispatch: Dispatch) -> AbortHandle {

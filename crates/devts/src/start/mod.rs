@@ -60,13 +60,8 @@ pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Cor
     options.id = identity::node_id(&options, &*runtime)?;
     descriptors::check(&options.config);
     let transport = options.transport.take().unwrap_or_else(|| runtime.transport());
-    let id_stored_in = options.data.clone().filter(|_| options.id.is_none());
-    let data = match options.data.take() {
-        Some(path) => Some(
-            recovery::open(&runtime, &path, options::owner(&options), options.config.join_timeout).await?,
-        ),
-        None => None,
-    };
+    let id_stored_in = options.data.clone().or(options.id_directory.clone()).filter(|_| options.id.is_none());
+    let data = recovery::open_directory(&runtime, &options).await?;
     let until = runtime.now().saturating_add(options.config.join_timeout); // starts after recovery, which can be slow
     let resolver = Resolver { runtime: &*runtime, transport: &*transport, until };
     let endpoint =

@@ -64,6 +64,7 @@ pub(crate) struct Options {
     pub(crate) info: Result<Published, InfoError>,
     pub(crate) on_panic: OnPanic,
     pub(crate) data: Option<PathBuf>,
+    pub(crate) id_directory: Option<PathBuf>,
     pub(crate) monitor: Arc<dyn Observer>,
 }
 
@@ -99,6 +100,7 @@ impl Options {
             info: Ok(Published::default()),
             on_panic: OnPanic::default(),
             data: None,
+            id_directory: None,
             monitor: Arc::new(NoopObserver),
         }
     }
@@ -189,12 +191,16 @@ pub(super) fn check(options: &Options, hooks: &StateHooks) -> Result<(), JoinErr
     if let Err(error) = &options.info {
         return Err(JoinError::Info(error.clone()));
     }
-    if options.data.as_ref().is_some_and(|path| path.as_os_str().is_empty()) {
-        let must = "the path of a directory, and it is empty";
-        return Err(JoinError::config("data", must));
+    for (option, path) in [("data", &options.data), ("keep_id", &options.id_directory)] {
+        if path.as_ref().is_some_and(|path| path.as_os_str().is_empty()) {
+            return Err(JoinError::config(option, "the path of a directory, and it is empty"));
+        }
+    }
+    if options.data.is_some() && options.id_directory.is_some() {
+        return Err(JoinError::config("keep_id", "omitted for a node with `data`, which keeps the id too"));
     }
     if options.data.is_some() && !(hooks.snapshot && hooks.restore) {
-        let must = "given to a node with `#[snapshot]` and `#[restore]`";
+        let must = "given to a node with `#[snapshot]` and `#[restore]`; to store only the id, use `keep_id`";
         return Err(JoinError::config("data", must));
     }
     Ok(())

@@ -10,6 +10,7 @@ use crate::members::kind::KindTag;
 use crate::members::origins::Origins;
 use crate::message::definitions;
 use crate::node_core::join_error::JoinError;
+use crate::start::options::{self, Options};
 use crate::sync::on_disk;
 use crate::text::date::format_utc;
 use devts_proto::NodeId;
@@ -23,9 +24,27 @@ use std::time::Duration;
 /// With fewer stored bytes than this, a snapshot costs too little to be worth avoiding.
 const SMALL_DATA: usize = 256 << 10;
 
+/// Opens the directory of `Builder::data` or of `Builder::keep_id`. The latter holds a journal without records.
+pub(super) async fn open_directory(
+    runtime: &Arc<dyn Runtime>,
+    options: &Options,
+) -> Result<Option<(Journal, Recovered)>, JoinError> {
+    let Some(path) = options.data.as_ref().or(options.id_directory.as_ref()) else { return Ok(None) };
+    let (journal, stored) = open(runtime, path, options::owner(options), options.config.join_timeout).await?;
+    // Log whether data was found. If a volume is not mounted, the node starts empty without any error, and
+    // this line is the only hint.
+    let found = match stored.last_boot(journal.identity().node) {
+        0 if options.id_directory.is_some() && !stored.is_new => "the node's id".to_owned(),
+        0 => "none yet".to_owned(),
+        boot => format!("left by the process that started at {}", format_utc(Duration::from_micros(boot))),
+    };
+    log::info!(target: "devts", "data in {}: {found}", runtime.disk_location(path).display());
+    Ok(Some((journal, stored)))
+}
+
 /// Opens the journal. If a previous process still holds its lock, waits up to `lock_timeout` for it to be
 /// released.
-pub(super) async fn open(
+async fn open(
     runtime: &Arc<dyn Runtime>,
     path: &Path,
     owner: Owner,
@@ -44,13 +63,6 @@ pub(super) async fn open(
         opened.map_err(|source| JoinError::Data { directory: location.clone(), source })?;
     stored.is_new = journal.identity().disk == new.disk;
     journal.warn_of_leftovers(&location);
-    // Log whether data was found. If a volume is not mounted, the node starts empty without any error, and
-    // this line is the only hint.
-    let left = match stored.last_boot(journal.identity().node) {
-        0 => "none yet".to_owned(),
-        boot => format!("left by the process that started at {}", format_utc(Duration::from_micros(boot))),
-    };
-    log::info!(target: "devts", "data in {}: {left}", location.display());
     Ok((journal, stored))
 }
 

@@ -8,6 +8,7 @@
 //! | stream changes to subscribers | [`FeedSender`] |
 //! | let other tasks read state without a turn | [`SharedState`], [`SharedReader`] |
 //! | send a request to the owner of a key, or to all members of a kind | [`Cluster::request_owner`], [`Cluster::request_all`] |
+//! | send a request to the replicas of a key, and wait for a quorum | [`Cluster::request_quorum`] |
 //! | find a key's owner from its hash | [`key_hash`], [`owner_rank`] |
 //! | limit a wait, and retry | [`Cluster::with_timeout`], [`Backoff`] |
 //! | publish metrics | [`Cluster::increment_counter`], [`Cluster::set_gauge`] |
@@ -28,8 +29,10 @@ mod disk;
 mod extension;
 mod feed;
 mod journal_time;
+mod lazy;
 mod logging;
 mod old_names;
+mod quorum;
 pub(crate) mod requests;
 mod schema;
 mod seeds;
@@ -50,6 +53,7 @@ pub use disk::unblock_disk;
 pub use extension::extension;
 pub use feed::FeedSender;
 pub use logging::{log_line, warn_throttled};
+pub use quorum::RequestQuorum;
 pub use requests::{Replies, RequestAll, RequestOwner};
 pub use shared_reader::SharedReader;
 pub use shared_state::SharedState;

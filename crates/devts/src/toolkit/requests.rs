@@ -1,5 +1,6 @@
 //! Requests that are addressed by kind: to the owner of a key, and to all members.
 
+use super::lazy::Lazy;
 use crate::api::cluster::Cluster;
 use crate::api::request::RequestError;
 use crate::members::member::Member;
@@ -8,11 +9,9 @@ use crate::node_core::turn;
 use crate::sync::backoff::Backoff;
 use devts_proto::NodeId;
 use devts_proto::claim::GUEST;
-use devts_rt::BoxFuture;
 use futures_util::future::join_all;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -168,31 +167,6 @@ impl<E: Event + Clone> Future for RequestAll<E> {
 impl<E: Event> fmt::Debug for RequestAll<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "RequestAll {{ {} to {} }}", E::NAME, self.0.settings.kind)
-    }
-}
-
-type Running<T> = BoxFuture<Result<T, RequestError>>;
-
-/// An operation whose settings can change until it is first polled.
-struct Lazy<S, E, T> {
-    settings: S,
-    event: Option<E>,
-    /// The mutex is never locked. It only makes the future `Sync`.
-    running: Mutex<Option<Running<T>>>,
-}
-
-/// The event is never pinned.
-impl<S, E, T> Unpin for Lazy<S, E, T> {}
-
-impl<S: Clone, E, T> Lazy<S, E, T> {
-    fn new(settings: S, event: E) -> Lazy<S, E, T> {
-        Lazy { settings, event: Some(event), running: Mutex::default() }
-    }
-
-    fn poll(&mut self, cx: &mut Context<'_>, start: fn(S, E) -> Running<T>) -> Poll<Result<T, RequestError>> {
-        let running = self.running.get_mut().unwrap_or_else(PoisonError::into_inner);
-        let start = || start(self.settings.clone(), self.event.take().expect("only the first poll starts"));
-        running.get_or_insert_with(start).as_mut().poll(cx)
     }
 }
 

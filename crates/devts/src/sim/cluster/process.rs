@@ -17,6 +17,7 @@ use devts_sim::MachineId;
 use futures_util::FutureExt;
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, TryLockError, Weak};
 
 impl<N: Node> Inner<N> {
@@ -89,7 +90,9 @@ impl<N: Node> Inner<N> {
         let process = (place.node, place.start);
         let seen =
             move |seen: &N| inner.upgrade().into_iter().for_each(|inner| inner.call_observers(process, seen));
-        builder.options.id.get_or_insert(place.id());
+        if !self.has_real_ids.load(Relaxed) {
+            builder.options.id.get_or_insert(place.id());
+        }
         builder.options.monitor = observer.clone();
         builder.turns = Some(Box::new(seen));
         builder
