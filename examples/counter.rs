@@ -121,7 +121,7 @@ fn counter(process: &Process, name: &str) -> Result<Builder<Counter>> {
 fn main() -> Result {
     env_logger::init();
     devts::block_on(async {
-        let process = Process::from_env()?;
+        let process = Process::from_env()?.with_runtime(devts_example_runtime::announced()?);
         let likes = CounterHandle::new(counter(&process, "likes")?.await?);
         let views = CounterHandle::new(counter(&process, "views")?.await?);
         println!("starting with {} likes and {} views", likes.get().await?, views.get().await?);

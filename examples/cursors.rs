@@ -36,7 +36,8 @@ fn main() -> Result {
         let stop = devts::ctrl_c();
         let mut arguments = std::env::args().skip(1);
         let name = arguments.next().unwrap_or("ada".into());
-        let process = Process::new(arguments.collect::<Vec<_>>());
+        let process =
+            Process::new(arguments.collect::<Vec<_>>()).with_runtime(devts_example_runtime::announced()?);
         let node = process.join(Board::default()).await?;
         println!("others can join at {}", node.address());
 

@@ -17,6 +17,7 @@ use std::process::ExitCode;
 use store::{BuggyStore, FixedStore, SEEDS, writes_are_kept};
 
 fn main() -> ExitCode {
+    devts_examples::announce_simulator();
     say(
         "A store of three nodes acknowledges a write as soon as one node has it. Each random seed simulates a cluster with a",
     );

@@ -60,6 +60,7 @@ async fn scenario(cluster: SimCluster<Sink>) -> Result<bool> {
 }
 
 fn main() -> ExitCode {
+    devts_examples::announce_simulator();
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 3, |place| devts::join(place.seeds(), Sink));
     devts_examples::verdict(

@@ -235,21 +235,20 @@ impl Drop for Process {
 
 async fn run_child(port: String) -> Result<bool> {
     let stop = devts::ctrl_c();
-    let node = devts::join(port, Notebook::default()).must_join().await?;
+    let node =
+        devts::join(port, Notebook::default()).runtime(devts_example_runtime::chosen()?).must_join().await?;
     node.run_until(stop).await?;
     Ok(true)
 }
 
-/// Returns smol and tokio if both features are enabled, otherwise the enabled runtime twice.
+/// Returns smol and tokio, unless the features or `DEVTS_RUNTIME` allow only one of them.
 fn runtimes() -> Result<(Arc<dyn Runtime>, Arc<dyn Runtime>)> {
-    #[cfg(all(feature = "smol", feature = "tokio"))]
-    return Ok((Arc::new(devts::Smol::global()?), Arc::new(devts::Tokio::current()?)));
-    #[cfg(all(feature = "smol", not(feature = "tokio")))]
-    return Ok((Arc::new(devts::Smol::global()?), Arc::new(devts::Smol::global()?)));
-    #[cfg(all(feature = "tokio", not(feature = "smol")))]
-    return Ok((Arc::new(devts::Tokio::current()?), Arc::new(devts::Tokio::current()?)));
-    #[cfg(not(any(feature = "smol", feature = "tokio")))]
-    return Err(devts::Error::msg("build the tour with the feature `smol`, `tokio` or both"));
+    let chosen = devts_example_runtime::chosen()?;
+    #[cfg(feature = "smol")]
+    if devts_example_runtime::requested().is_none() {
+        return Ok((Arc::new(devts::Smol::global()?), chosen));
+    }
+    Ok((chosen.clone(), chosen))
 }
 
 fn main() -> ExitCode {

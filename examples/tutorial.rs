@@ -53,6 +53,7 @@ impl Player {
 fn main() -> Result {
     devts::block_on(async {
         let process = Process::from_env()?;
+        let process = process.with_runtime(devts_example_runtime::announced()?);
         let builder = process.join(Player::default());
         let builder = builder.data(process.path("scores")?);
         let node = builder.await?;

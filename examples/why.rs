@@ -76,6 +76,7 @@ async fn scenario(cluster: SimCluster<Quiet>) -> Result<bool> {
 }
 
 fn main() -> ExitCode {
+    devts_examples::announce_simulator();
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 5, |place| devts::join(place.seeds(), Quiet));
     devts_examples::verdict(

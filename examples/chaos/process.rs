@@ -31,7 +31,10 @@ impl Process {
         let diary = directory.join(format!("{id}.diary"));
         program.args(["member", &(id.machine + 1).to_string()]).arg(&diary);
         program.args(others.iter().filter_map(|other| other.address.as_ref()));
-        program.env("DEVTS_RUNTIME", runtime(id)).stdin(Stdio::piped()).stdout(Stdio::null());
+        if program.get_envs().all(|(name, _)| name != "DEVTS_RUNTIME") {
+            program.env("DEVTS_RUNTIME", runtime(id));
+        }
+        program.stdin(Stdio::piped()).stdout(Stdio::null());
         program.stderr(File::create(directory.join(format!("{id}.log")))?);
         // With its own process group, a paused process gets SIGHUP from the kernel when its parent dies,
         // instead of staying around forever.
@@ -119,7 +122,7 @@ impl Drop for Process {
     }
 }
 
-/// Chooses the runtime of a process, alternating between smol and tokio.
+/// Chooses the default runtime of a process, alternating between smol and tokio.
 fn runtime(id: LifeId) -> &'static str {
     if (id.machine + id.boot).is_multiple_of(2) { "smol" } else { "tokio" }
 }

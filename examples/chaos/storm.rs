@@ -123,6 +123,10 @@ impl Storm {
     fn start(&mut self, id: LifeId) -> Result {
         let mut program = Command::new(std::env::current_exe()?);
         program.env("CHAOS_RELAY", self.network.port.to_string());
+        if devts_example_runtime::requested().is_some() || cfg!(not(all(feature = "smol", feature = "tokio")))
+        {
+            program.env("DEVTS_RUNTIME", self.runtime.name());
+        }
         self.processes.push(Process::start(id, program, &self.directory, &self.processes)?);
         Ok(())
     }

@@ -50,7 +50,11 @@ fn main() -> Result {
         // Installed first, so that a signal during the joins also ends in a graceful stop.
         let mut signal = Box::pin(devts::ctrl_c());
         let stop_delay = stop_delay()?;
-        let process = Process::from_env()?.with_drain_timeout(stop_delay + DRAIN_TIMEOUT);
+        let runtime = devts_example_runtime::chosen()?;
+        let name = runtime.name();
+        runtime.logging(Box::new(move || log::info!("running on {name}"))); // the log output may be blocked
+        let process =
+            Process::from_env()?.with_runtime(runtime).with_drain_timeout(stop_delay + DRAIN_TIMEOUT);
         let socket = bind_http_port()?;
         let routes = tokio::select! {
             routes = start_nodes(&process) => routes?,

@@ -36,7 +36,7 @@ struct App {
 fn main() -> Result {
     env_logger::init_from_env(env_logger::Env::default().default_filter_or("warn,rooms=info"));
     devts::block_on(async {
-        let process = Process::from_env()?;
+        let process = Process::from_env()?.with_runtime(devts_example_runtime::announced()?);
         let address = std::env::var("HTTP_ADDRESS").unwrap_or_else(|_| "127.0.0.1:8081".into());
         let listener = TcpListener::bind(&address).await;
         let listener =

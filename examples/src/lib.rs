@@ -1,9 +1,8 @@
-//! Helpers shared by the examples: runtime selection, logging, cluster formation on a local port, argument
+//! Helpers shared by the examples: logging, cluster formation on a local port, argument
 //! parsing and printing. The nodes themselves are defined in each example's own file.
 
 #[cfg(all(doctest, feature = "cbor", feature = "sim", feature = "tls", feature = "tokio"))]
 mod pages;
-mod runtime;
 pub mod web;
 
 use devts::errors::JoinError;
@@ -21,10 +20,15 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Runs an example to completion. Logs go to stderr, at INFO level unless `RUST_LOG` is set.
+/// Runs an example on the chosen runtime. Logs go to stderr, at INFO level unless `RUST_LOG` is set.
 pub fn run<F: Future<Output = Result>>(example: impl FnOnce(Arc<dyn Runtime>) -> F) -> ExitCode {
     env_logger::Builder::from_env(env_logger::Env::default().default_filter_or("info")).init();
-    match runtime::block_on(example) {
+    let outcome = devts_example_runtime::block_on(async {
+        let runtime = devts_example_runtime::chosen()?;
+        log::info!("running on {}", runtime.name());
+        example(runtime).await
+    });
+    match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let causes: Vec<String> = error.chain().map(ToString::to_string).collect();
@@ -127,6 +131,11 @@ pub fn verdict(result: std::result::Result<Result<bool>, impl Display>, mismatch
         Err(stuck) => eprintln!("the simulation does not finish: {stuck}"),
     }
     ExitCode::FAILURE
+}
+
+/// Says that an example uses neither smol nor tokio, whatever `DEVTS_RUNTIME` asks for.
+pub fn announce_simulator() {
+    _ = writeln!(io::stderr(), "running on the simulator");
 }
 
 /// Prints a line. Unlike `println!`, it does not panic if stdout is closed.

@@ -15,6 +15,15 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tower_service::Service;
 
+/// Listens on `host:port`.
+pub async fn listen(runtime: &dyn Runtime, address: &str) -> devts::Result<Box<dyn Listener>> {
+    let listener = async {
+        let resolved = runtime.transport().resolve(address.into()).await?;
+        runtime.transport().listen(*resolved.first().ok_or(io::ErrorKind::NotFound)?).await
+    };
+    listener.await.map_err(|error| devts::Error::msg(format!("cannot listen on {address}: {error}")))
+}
+
 /// Serves the router on every connection of the listener, each in its own task.
 pub async fn serve(runtime: Arc<dyn Runtime>, listener: Box<dyn Listener>, router: Router) {
     loop {

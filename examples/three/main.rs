@@ -26,7 +26,13 @@ fn main() -> Result {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     devts::block_on(async {
         match arguments[..] {
-            ["serve"] => service::run(&Process::from_env()?, Settings::from_env()?).await,
+            ["serve"] => {
+                service::run(
+                    &Process::from_env()?.with_runtime(devts_example_runtime::announced()?),
+                    Settings::from_env()?,
+                )
+                .await
+            }
             [] => demo::run("8080".parse()?).await,
             [port] => demo::run(port.parse()?).await,
             [port, index, directory] => demo::run_instance(port.parse()?, index.parse()?, directory).await,

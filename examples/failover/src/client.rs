@@ -13,7 +13,6 @@ use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
-use tokio::time::sleep;
 
 /// The delay between the writes of one writer, which keeps the demonstration from occupying a core.
 const WRITE_INTERVAL: Duration = Duration::from_millis(25);
@@ -38,7 +37,10 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) async fn connect(instances: &Instances) -> Result<Client> {
-        let guest = Process::from_vars(instances.cluster_variables.clone())?.join_as_guest(Guest).await?;
+        let guest = Process::from_vars(instances.cluster_variables.clone())?
+            .with_runtime(instances.runtime.clone())
+            .join_as_guest(Guest)
+            .await?;
         Ok(Client {
             store: RemoteStore::of_kind(&guest, <Store<List>>::kind()),
             guest,
@@ -73,7 +75,7 @@ impl Client {
                 report.acknowledged += 1;
                 report.retried += u64::from(was_unknown);
             });
-            sleep(WRITE_INTERVAL).await;
+            self.guest.sleep(WRITE_INTERVAL).await;
         }
     }
 
@@ -98,7 +100,7 @@ impl Client {
                 }
                 Err(error) => was_unknown |= RemoteStore::may_have_happened(&error),
             }
-            sleep(RETRY_DELAY).await;
+            self.guest.sleep(RETRY_DELAY).await;
         }
     }
 
@@ -121,7 +123,7 @@ impl Client {
             if let Some(leader) = leaders.max_by_key(|(_, term)| *term) {
                 return leader;
             }
-            sleep(RETRY_DELAY).await;
+            self.guest.sleep(RETRY_DELAY).await;
         }
     }
 
@@ -135,7 +137,7 @@ impl Client {
                     return Ok(from_cbor_seed(&entries, PhantomData)?);
                 }
             }
-            sleep(RETRY_DELAY).await;
+            self.guest.sleep(RETRY_DELAY).await;
         }
     }
 }

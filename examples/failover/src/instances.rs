@@ -1,14 +1,16 @@
 //! Starts, kills and restarts the three child processes that run the store.
 
 use crate::progress::Progress;
+use devts::rt::Runtime;
 use devts::{Error, Result};
+use socket2::{Domain, Socket, Type};
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use std::{env, fmt, fs, io, process, thread};
-use tokio::net::TcpSocket;
 
 /// The argument that makes this program run as an instance that exits with its parent.
 pub(crate) const CHILD_ARGUMENT: &str = "supervised-instance";
@@ -20,6 +22,7 @@ pub(crate) struct Instances {
     pub(crate) all: Vec<Instance>,
     /// The variables that lead to the cluster, for the instances and for their client.
     pub(crate) cluster_variables: [(&'static str, String); 2],
+    pub(crate) runtime: Arc<dyn Runtime>,
     directory: PathBuf,
 }
 
@@ -27,11 +30,11 @@ pub(crate) struct Instance {
     pub(crate) address: SocketAddr,
     /// `None` between a kill and the restart.
     child: RefCell<Option<Child>>,
-    _reservation: Option<TcpSocket>,
+    _reservation: Option<Socket>,
 }
 
 impl Instances {
-    pub(crate) fn start() -> Result<Instances> {
+    pub(crate) fn start(runtime: Arc<dyn Runtime>) -> Result<Instances> {
         let all = (0..COUNT).map(|_| Instance::on_free_port()).collect::<io::Result<Vec<_>>>()?;
         let seeds: Vec<String> = all.iter().map(|instance| instance.address.to_string()).collect();
         // With the time in its name, the directory of a killed run cannot collide with that of a later one.
@@ -41,7 +44,7 @@ impl Instances {
         fs::create_dir(&directory)
             .map_err(|error| Error::msg(format!("cannot create {}: {error}", directory.display())))?;
         let cluster_variables = [("DEVTS_SEEDS", seeds.join(",")), ("DEVTS_CLUSTER", name)];
-        let instances = Instances { all, cluster_variables, directory };
+        let instances = Instances { all, cluster_variables, runtime, directory };
         instances.all.iter().try_for_each(|instance| instances.spawn(instance))?;
         Ok(instances)
     }
@@ -55,6 +58,7 @@ impl Instances {
         }
         command
             .envs(self.cluster_variables.clone())
+            .env("DEVTS_RUNTIME", self.runtime.name())
             .env("DEVTS_EXPECT", COUNT.to_string())
             .env("DEVTS_BIND", instance.address.to_string())
             .env("DEVTS_DATA", self.directory.join(instance.address.port().to_string()));
@@ -81,7 +85,7 @@ impl Instances {
                 progress.narrate(format!("Restarting {instance}, which was stopped from outside ({status})"));
                 self.spawn(instance)?;
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            self.runtime.sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -107,10 +111,10 @@ impl Drop for Instances {
 
 impl Instance {
     fn on_free_port() -> io::Result<Instance> {
-        let socket = TcpSocket::new_v4()?;
-        socket.set_reuseaddr(true)?;
-        socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
-        let address = socket.local_addr()?;
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        socket.set_reuse_address(true)?;
+        socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())?;
+        let address = socket.local_addr()?.as_socket().expect("it is an IP socket");
         // Linux lets the instance bind next to a socket that does not listen, and gives the port to no other
         // program while the instance is down.
         let reservation = cfg!(target_os = "linux").then_some(socket);

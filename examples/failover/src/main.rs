@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The live page is on `PORT`, or else on a free port. The exit code is not 0 if a write is lost or
-//! duplicated. Set `RUST_LOG=info` to see the logs of all processes.
+//! duplicated. Set `RUST_LOG=info` to see the logs of all processes, and `DEVTS_RUNTIME=smol` to use smol.
 //!
 //! The store is in `store.rs`, and `devts-failover instance` runs one instance of it. All other files are the
 //! *driver*: a fourth process that supervises the instances, acts as their client, and serves the page.
@@ -15,6 +15,7 @@
 mod client;
 mod comparison;
 mod instances;
+#[cfg(feature = "tokio")]
 mod page;
 mod progress;
 mod scenario;
@@ -25,9 +26,7 @@ use devts::{Error, Result};
 use instances::Instances;
 use progress::Progress;
 use scenario::Scenario;
-use std::net::Ipv4Addr;
 use std::process::ExitCode;
-use tokio::net::TcpListener;
 
 const USAGE: &str = "usage: devts-failover [--once] [PORT]";
 
@@ -37,10 +36,12 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let result = match arguments[..] {
-        ["instance"] => store::main(),
+        ["instance"] => {
+            devts_example_runtime::block_on(async { store::run(devts_example_runtime::announced()?).await })
+        }
         [instances::CHILD_ARGUMENT] => {
             instances::exit_with_parent();
-            store::main()
+            devts_example_runtime::block_on(async { store::run(devts_example_runtime::chosen()?).await })
         }
         ["--once"] => devts::block_on(drive("0", true)),
         ["--once", port] | [port, "--once"] => devts::block_on(drive(port, true)),
@@ -57,17 +58,25 @@ fn main() -> ExitCode {
 /// Runs the driver until a stop signal or a failure or, with `once`, until the first verdict.
 async fn drive(port: &str, once: bool) -> Result {
     let stop = devts::ctrl_c();
-    let listener = listen(port).await?;
-    progress::print(format_args!("Live page: http://{}\n", listener.local_addr()?));
-    let instances = Instances::start()?;
+    let port: u16 = port.parse().map_err(|_| Error::msg(USAGE))?;
+    #[cfg(feature = "tokio")]
+    let listener = page::listen(port).await?;
+    if cfg!(not(feature = "tokio")) && port != 0 {
+        return Err(Error::msg("the live page needs the feature `tokio`: omit the port"));
+    }
+    let instances = Instances::start(devts_example_runtime::announced()?)?;
     let progress = Progress::default();
     let demonstration = async {
         let client = Client::connect(&instances).await?;
         let scenario = Scenario { instances: &instances, client: &client, progress: &progress };
+        #[cfg(feature = "tokio")]
+        let page = page::serve(listener, client.cluster(), progress.clone());
+        #[cfg(not(feature = "tokio"))]
+        let page = std::future::pending();
         tokio::select! {
             result = scenario.run(once) => result,
             result = client.write_continuously(&progress) => result,
-            result = page::serve(listener, client.cluster(), progress.clone()) => result,
+            result = page => result,
         }
     };
     tokio::select! {
@@ -76,11 +85,4 @@ async fn drive(port: &str, once: bool) -> Result {
         // A script must not mistake an interrupted run for a passed one.
         () = stop => if once { Err(Error::msg("interrupted before the verdict")) } else { Ok(()) },
     }
-}
-
-async fn listen(port: &str) -> Result<TcpListener> {
-    let port: u16 = port.parse().map_err(|_| Error::msg(USAGE))?;
-    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(|error| {
-        Error::msg(format!("cannot serve the page on port {port}: {error}. Omit the port to get a free one"))
-    })
 }

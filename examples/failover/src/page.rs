@@ -1,7 +1,7 @@
 //! Serves the live page of devts, with a panel for the counts and the kill button. The driver serves it, so
 //! its address outlasts every instance.
 
-use crate::progress::{Progress, Report};
+use crate::progress::{self, Progress, Report};
 use axum::body::to_bytes;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
@@ -10,13 +10,21 @@ use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use devts::{Cluster, Result};
+use devts::{Cluster, Error, Result};
 use devts_nodes::page::{Page, same_site, this_machine};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use tokio::net::TcpListener;
 
 const PANEL: &str = include_str!("panel.html");
 const MAX_PAGE_BYTES: usize = 1 << 20;
+
+pub(crate) async fn listen(port: u16) -> Result<TcpListener> {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(|error| {
+        Error::msg(format!("cannot serve the page on port {port}: {error}. Omit the port to get a free one"))
+    })?;
+    progress::print(format_args!("Live page: http://{}\n", listener.local_addr()?));
+    Ok(listener)
+}
 
 pub(crate) async fn serve(listener: TcpListener, cluster: &Cluster, progress: Progress) -> Result {
     // The button needs no login, so other machines and other web sites must not reach it.

@@ -7,7 +7,6 @@ use crate::progress::{self, Progress};
 use devts::{Error, Result};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
-use tokio::time::timeout;
 
 const WRITES_BEFORE_KILL: u64 = 300;
 /// The writes that the killed instance misses, and has to catch up on.
@@ -36,11 +35,13 @@ impl Scenario<'_> {
         if once {
             return Ok(());
         }
-        progress::print(
-            "\nThe writes continue. Kill the leader again on the live page, or stop with Ctrl-C.",
-        );
+        progress::print(match cfg!(feature = "tokio") {
+            true => "\nThe writes continue. Kill the leader again on the live page, or stop with Ctrl-C.",
+            false => "\nThe writes continue. Stop with Ctrl-C.",
+        });
         loop {
-            while timeout(CHECK_INTERVAL, self.progress.wait_until(|report| !report.is_idle)).await.is_err() {
+            let request = || self.progress.wait_until(|report| !report.is_idle);
+            while self.client.cluster().with_timeout(CHECK_INTERVAL, request()).await.is_err() {
                 self.check().await?;
             }
             progress::print("");
@@ -58,7 +59,7 @@ impl Scenario<'_> {
         progress.narrate(format!("{} writes are acknowledged", before.acknowledged));
         progress.narrate(format!("Killed the leader, {victim} (pid {pid}), with SIGKILL"));
 
-        step("acknowledge a write", self.client.wait_for_write_after(exited_at)).await??;
+        self.step("acknowledge a write", self.client.wait_for_write_after(exited_at)).await??;
         let pause = killed_at.elapsed().as_millis();
         let (leader, term) = self.leader().await?;
         progress.narrate(format!("Writes resumed after {pause} ms, and {leader} leads in term {term}"));
@@ -88,7 +89,7 @@ impl Scenario<'_> {
         let mut lost = BTreeSet::new();
         let mut duplicated = BTreeSet::new();
         for instance in &self.instances.all {
-            let replica = step(&format!("respond on {instance}"), self.client.read(instance)).await??;
+            let replica = self.step(&format!("respond on {instance}"), self.client.read(instance)).await??;
             if let Some(mismatch) = compare(&expected, &replica) {
                 self.narrate_mismatch(instance, &mismatch);
                 lost.extend(mismatch.lost);
@@ -121,28 +122,28 @@ impl Scenario<'_> {
         // A gap in the ids is a write that is still being retried, and must stay for a later check.
         let oldest = checked.keys().take(checked.len() - RETAINED_WRITES);
         match oldest.take_while(|id| checked.contains_key(&(*id + 1))).last() {
-            Some(through) => step("delete old writes", self.client.trim(*through)).await?,
+            Some(through) => self.step("delete old writes", self.client.trim(*through)).await?,
             None => Ok(()),
         }
     }
 
     async fn leader(&self) -> Result<(&Instance, u64)> {
-        let (address, term) = step("elect a leader", self.client.leader()).await?;
+        let (address, term) = self.step("elect a leader", self.client.leader()).await?;
         let leader = self.instances.all.iter().find(|instance| instance.address == address);
         Ok((leader.ok_or_else(|| Error::msg(format!("an unknown process at {address} leads")))?, term))
     }
 
     async fn wait_for_writes(&self, count: u64) -> Result {
         let goal = self.progress.report().acknowledged + count;
-        step("acknowledge enough writes", self.progress.wait_until(|report| report.acknowledged >= goal))
+        self.step("acknowledge enough writes", self.progress.wait_until(|report| report.acknowledged >= goal))
             .await
     }
-}
 
-async fn step<T>(action: &str, future: impl Future<Output = T>) -> Result<T> {
-    timeout(STEP_TIMEOUT, future).await.map_err(|_| {
-        Error::msg(format!(
-            "the store did not {action} within {STEP_TIMEOUT:?}: set RUST_LOG=info to see why"
-        ))
-    })
+    async fn step<T>(&self, action: &str, future: impl Future<Output = T>) -> Result<T> {
+        self.client.cluster().with_timeout(STEP_TIMEOUT, future).await.map_err(|_| {
+            Error::msg(format!(
+                "the store did not {action} within {STEP_TIMEOUT:?}: set RUST_LOG=info to see why"
+            ))
+        })
+    }
 }

@@ -1,5 +1,6 @@
-//! The replicated store: a state machine, and the `main` of one instance. Copy this file to start your own.
+//! The replicated store: a state machine, and the start of one instance. Copy this file to start your own.
 
+use devts::rt::Runtime;
 use devts::{Process, Result};
 use devts_store::{At, Machine, Store};
 use serde::{Deserialize, Serialize};
@@ -48,10 +49,8 @@ impl Machine for List {
 }
 
 /// Runs one instance. The `DEVTS_*` variables name its address, its peers and its data directory.
-pub(crate) fn main() -> Result {
-    devts::block_on(async {
-        let process = Process::from_env()?;
-        process.join(Store::on(process.disk("list")?).machine::<List>()).await?;
-        process.run_until(std::future::pending::<()>()).await // until Ctrl-C or SIGTERM
-    })
+pub(crate) async fn run(runtime: impl Runtime) -> Result {
+    let process = Process::from_env()?.with_runtime(runtime);
+    process.join(Store::on(process.disk("list")?).machine::<List>()).await?;
+    process.run_until(std::future::pending::<()>()).await // until Ctrl-C or SIGTERM
 }

@@ -109,6 +109,7 @@ fn main() -> Result {
     env_logger::init_from_env(env_logger::Env::default().default_filter_or("info"));
     devts::block_on(async {
         let process = Process::from_env()?;
+        let process = process.with_runtime(devts_example_runtime::announced()?);
         let notes = Notes::open(&process.path("notes")?)?;
         let store = Store::on(process.disk("raft")?).disk_machine(notes.clone());
         let store = StoreHandle::from(process.join(store).await?);
@@ -138,6 +139,9 @@ fn notes_follow_the_rules() -> Result {
 #[cfg(test)]
 #[path = "../src/crash.rs"]
 mod crash;
+#[cfg(test)]
+#[path = "../src/shown.rs"]
+mod shown;
 
 #[test]
 fn restart_after_a_crash_needs_no_repair_scan() -> Result {
@@ -150,6 +154,6 @@ fn the_manual_shows_this_code() {
     let blocks: Vec<_> = page.split("```").filter_map(|block| block.strip_prefix("rust,ignore\n")).collect();
     assert_eq!(blocks.len(), 2);
     for block in blocks {
-        assert!(include_str!("notes.rs").contains(block), "{block}");
+        assert!(shown::code(include_str!("notes.rs")).contains(block), "{block}");
     }
 }

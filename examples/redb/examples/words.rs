@@ -77,6 +77,7 @@ fn main() -> Result {
     env_logger::init_from_env(env_logger::Env::default().default_filter_or("info"));
     devts::block_on(async {
         let process = Process::from_env()?;
+        let process = process.with_runtime(devts_example_runtime::announced()?);
         let store = Store::on(process.disk("raft")?).disk_machine(open(&process.path("words")?)?);
         let words = StoreHandle::from(process.join(store).await?);
         println!("tea is new: {}", words.apply("tea".into()).await?);
@@ -95,6 +96,9 @@ fn words_follow_the_rules() -> Result {
 #[cfg(test)]
 #[path = "../src/crash.rs"]
 mod crash;
+#[cfg(test)]
+#[path = "../src/shown.rs"]
+mod shown;
 
 #[test]
 fn restart_after_a_crash_needs_no_repair_scan() -> Result {
@@ -105,5 +109,5 @@ fn restart_after_a_crash_needs_no_repair_scan() -> Result {
 fn the_readme_shows_this_code() {
     let readme = include_str!("../../../README.md");
     let block = readme.split("```").find_map(|block| block.strip_prefix("rust,ignore\n"));
-    assert!(include_str!("words.rs").contains(block.expect("the README has the program")));
+    assert!(shown::code(include_str!("words.rs")).contains(block.expect("the README has the program")));
 }

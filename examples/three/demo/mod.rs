@@ -68,7 +68,8 @@ pub(crate) async fn run_instance(ports: Ports, index: u16, directory: &str) -> R
         ("DEVTS_EXPECT", INSTANCES.to_string()),
         ("DEVTS_BIND", ports.cluster(index).to_string()),
         ("DEVTS_DATA", directory.into()),
-    ])?;
+    ])?
+    .with_runtime(devts_example_runtime::announced()?);
     let settings = Settings {
         instance: (index + 1).to_string(),
         address: ports.http(index),

@@ -67,7 +67,7 @@ impl Worker {
     /// If this instance is killed meanwhile, another one runs the job again. A mail can therefore be sent
     /// twice, but is never lost.
     async fn send(self, mail: Mail) -> Result {
-        tokio::time::sleep(Duration::from_secs(1)).await; // stands for a mail server
+        self.services.hub().node().sleep(Duration::from_secs(1)).await; // stands for a mail server
         log::info!("sent a mail to {}", mail.to);
         // Returning this error would retry the job, and send the mail again.
         if let Err(error) = self.services.publish(SENT, self.instance).await {

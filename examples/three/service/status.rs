@@ -8,7 +8,6 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
 
 const INTERVAL: Duration = Duration::from_millis(200);
 /// Without a quorum, a read of the queue fails only after 10 s. The rest of the status must not wait so long.
@@ -48,14 +47,14 @@ pub(super) fn watch(services: &Services) -> watch::Receiver<Status> {
                 Err(_) if services.hub().node().is_stopping() => return,
                 Err(error) => log::warn!("cannot collect the status: {error}"),
             }
-            sleep(INTERVAL).await;
+            services.hub().node().sleep(INTERVAL).await;
         }
     });
     receiver
 }
 
 async fn collect(services: &Services) -> Result<Status> {
-    let stats = timeout(QUEUE_TIMEOUT, jobs::mails(services).stats()).await;
+    let stats = services.hub().node().with_timeout(QUEUE_TIMEOUT, jobs::mails(services).stats()).await;
     let mails = stats.ok().and_then(|stats| stats.ok()).map(|stats| Mails {
         waiting: stats.ready + stats.delayed,
         running: stats.running,

@@ -7,6 +7,8 @@
 #[cfg(target_os = "linux")]
 mod alerts;
 mod bank;
+#[cfg(target_os = "linux")]
+mod blobs;
 mod browser;
 mod chaos;
 mod chat;
@@ -34,6 +36,7 @@ mod redb;
 mod register;
 mod replacement;
 mod rooms;
+mod runtimes;
 #[cfg(target_os = "linux")]
 mod secured;
 #[cfg(target_os = "linux")]

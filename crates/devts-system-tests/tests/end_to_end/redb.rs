@@ -15,7 +15,7 @@ impl Server {
         let mut command = Command::new(binary("devts-redb")?);
         command.envs([("HTTP_BIND", "127.0.0.1:0"), ("DEVTS_BIND", "127.0.0.1:0"), ("RUST_LOG", "off")]);
         let child = Child::start("devts-redb", command.env("DEVTS_DATA", data.path()))?;
-        let line = child.stderr().next_line()?;
+        let line = child.stderr().skip_to("serving")?;
         let port =
             line.strip_prefix("serving http://127.0.0.1:").ok_or_else(|| child.error("did not start"))?;
         Ok(Server { port: port.parse()?, _child: child })

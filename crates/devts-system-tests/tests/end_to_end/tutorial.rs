@@ -31,7 +31,7 @@ fn two_processes_share_the_best_score() {
             .env("DEVTS_SEEDS", seeds.join(","))
             .env("DEVTS_BIND", &seeds[index])
             .env("DEVTS_DATA", directory.path().join(index.to_string()));
-        let player = Process::run(Runtime::Tokio, command, "tutorial");
+        let player = Process::run([Runtime::Tokio, Runtime::Smol][index], command, "tutorial");
         player.wait_out("best score");
         player
     };

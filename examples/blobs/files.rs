@@ -1,0 +1,165 @@
+//! The blobs on this instance's disk. A file holds a version and then the value, and travels in that form too.
+
+use devts::rt::{Disk, File};
+use devts::toolkit::unblock_disk;
+use devts::{Cluster, Error, Result};
+use futures_util::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use futures_util::stream::{self, Stream, TryStreamExt};
+use std::collections::BTreeMap;
+use std::io;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// In hexadecimal, a key must fit into a file name of 255 bytes.
+pub(crate) const MAX_KEY: usize = 120;
+pub(crate) const MAX_VALUE: u64 = 200_000_000;
+const BLOCK: usize = 256 << 10;
+const UNFINISHED: &str = ".part";
+
+/// A time in microseconds in the upper half, and a random number that breaks ties in the lower.
+pub(crate) type Version = u128;
+const HEADER: usize = size_of::<Version>();
+
+pub(crate) struct Files {
+    disk: Arc<dyn Disk>,
+    /// Lists only durable files.
+    versions: Mutex<BTreeMap<String, Version>>,
+    /// Held while a file is replaced or removed. It is apart from `versions`, so that no handler waits for an fsync.
+    changing: Mutex<()>,
+}
+
+impl Files {
+    pub(crate) fn open(disk: Arc<dyn Disk>) -> Result<Files> {
+        disk.sync()?; // the previous process may have been killed after a rename
+        let mut versions = BTreeMap::new();
+        for name in disk.list()? {
+            if name.ends_with(UNFINISHED) {
+                disk.remove(&name)?;
+            } else if let Some(key) = key_of(&name) {
+                let mut header = [0; HEADER];
+                let read = disk.open_read_only(&name).and_then(|file| file.read_into(0, &mut header));
+                read.map_err(|error| Error::msg(format!("cannot read the file {name}: {error}")))?;
+                versions.insert(key, Version::from_be_bytes(header));
+            }
+        }
+        Ok(Files { disk, versions: Mutex::new(versions), changing: Mutex::default() })
+    }
+
+    pub(crate) fn all(&self) -> BTreeMap<String, Version> {
+        lock(&self.versions).clone()
+    }
+
+    pub(crate) fn version(&self, key: &str) -> Option<Version> {
+        lock(&self.versions).get(key).copied()
+    }
+
+    /// Stores a value durably, unless a newer one is there by then.
+    pub(crate) async fn write(
+        self: Arc<Self>,
+        node: &Cluster,
+        key: String,
+        version: Version,
+        value: impl AsyncRead + Unpin,
+    ) -> Result {
+        let disk = self.disk.clone();
+        let mut draft = unblock_disk(node, move || Draft::create(disk, version)).await?;
+        let mut blocks = pin!(blocks(value));
+        while let Some(block) = blocks.try_next().await? {
+            draft = unblock_disk(node, move || draft.append(&block)).await?;
+        }
+        unblock_disk(node, move || {
+            draft.file.sync()?;
+            let _changing = lock(&self.changing);
+            if self.version(&key) < Some(version) {
+                self.disk.rename(&draft.name, &name_of(&key))?;
+                self.disk.sync()?;
+                lock(&self.versions).insert(key, version);
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Sends a whole file. A write of the key meanwhile does not affect it, because that replaces the file.
+    pub(crate) async fn send(
+        &self,
+        node: &Cluster,
+        key: String,
+        mut to: impl AsyncWrite + Unpin,
+    ) -> io::Result<()> {
+        let disk = self.disk.clone();
+        let file: Arc<dyn File> =
+            unblock_disk(node, move || disk.open_read_only(&name_of(&key))).await?.into();
+        let len = file.size()?;
+        for offset in (0..len).step_by(BLOCK) {
+            let file = file.clone();
+            let mut block = vec![0; BLOCK.min((len - offset) as usize)];
+            let read = unblock_disk(node, move || file.read_into(offset, &mut block).map(|()| block));
+            to.write_all(&read.await?).await?;
+        }
+        to.close().await
+    }
+
+    /// Removes a key, unless a newer version has arrived. This method blocks.
+    pub(crate) fn remove(&self, key: &str, version: Version) -> Result {
+        let _changing = lock(&self.changing);
+        if self.version(key) == Some(version) {
+            lock(&self.versions).remove(key);
+            self.disk.remove(&name_of(key))?;
+        }
+        Ok(())
+    }
+}
+
+/// A file that is being written. It is removed on drop, unless it has been renamed.
+struct Draft {
+    disk: Arc<dyn Disk>,
+    name: String,
+    file: Box<dyn File>,
+    len: u64,
+}
+
+impl Draft {
+    fn create(disk: Arc<dyn Disk>, version: Version) -> Result<Draft> {
+        let name = format!("{version:x}{UNFINISHED}");
+        Draft { file: disk.open(&name)?, disk, name, len: 0 }.append(&version.to_be_bytes())
+    }
+
+    fn append(mut self, bytes: &[u8]) -> Result<Draft> {
+        self.file.write_at(self.len, bytes)?;
+        self.len += bytes.len() as u64;
+        if self.len > HEADER as u64 + MAX_VALUE {
+            return Err(Error::msg(format!("a value has at most {MAX_VALUE} bytes")));
+        }
+        Ok(self)
+    }
+}
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        _ = self.disk.remove(&self.name);
+    }
+}
+
+pub(crate) fn blocks(reader: impl AsyncRead + Unpin) -> impl Stream<Item = io::Result<Vec<u8>>> {
+    stream::try_unfold(reader, |mut reader| async {
+        let mut block = vec![0; BLOCK];
+        let len = reader.read(&mut block).await?;
+        block.truncate(len);
+        Ok((len > 0).then_some((block, reader)))
+    })
+}
+
+/// A file name is trusted like a path, so a client's key must never be one.
+fn name_of(key: &str) -> String {
+    key.bytes().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn key_of(name: &str) -> Option<String> {
+    let bytes = (0..name.len()).step_by(2).map(|at| u8::from_str_radix(name.get(at..at + 2)?, 16).ok());
+    String::from_utf8(bytes.collect::<Option<_>>()?).ok()
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

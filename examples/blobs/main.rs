@@ -1,0 +1,64 @@
+//! `blobs`: a store that grows with its machines. Each key is kept on three of the instances, in a file of up to
+//! 200 MB. `docs/partitioned-stores.md` shows how to run several instances, and explains the design.
+//!
+//! ```sh
+//! cargo run --example blobs
+//! curl --upload-file README.md localhost:8080/blobs/readme
+//! curl localhost:8080/blobs/readme
+//! ```
+//!
+//! It takes the `DEVTS_*` variables of [`Process::from_env`], and `HTTP_BIND`. HTTP has no authentication.
+
+mod files;
+mod node;
+mod repair;
+mod store;
+#[cfg(all(test, feature = "sim"))]
+mod tests;
+
+use axum::body::{Body, HttpBody};
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::{Router, routing};
+use devts::process::variable;
+use devts::{Error, Process};
+use devts_examples::{run, web};
+use files::{MAX_KEY, MAX_VALUE};
+use futures_util::TryStreamExt;
+use std::io;
+use std::process::ExitCode;
+use store::Store;
+
+type Response<T> = Result<T, (StatusCode, String)>;
+
+fn main() -> ExitCode {
+    run(async |runtime| {
+        let process = Process::from_env()?.with_runtime(runtime.clone());
+        let address = variable("HTTP_BIND")?.unwrap_or("127.0.0.1:8080".into());
+        let listener = web::listen(&runtime, &address).await?;
+        let store = Store::of(node::builder(&process)?.await?).await?;
+        let routes = Router::new().route("/blobs/{*key}", routing::get(get).put(put)).with_state(store);
+        log::info!("serving http://{}", listener.address());
+        process.run_until(web::serve(runtime, listener, routes)).await
+    })
+}
+
+async fn put(State(store): State<Store>, Path(key): Path<String>, body: Body) -> Response<()> {
+    if key.len() > MAX_KEY || body.size_hint().lower() > MAX_VALUE {
+        let limits = format!("a key has at most {MAX_KEY} bytes, and a value {MAX_VALUE}\n");
+        return Err((StatusCode::PAYLOAD_TOO_LARGE, limits));
+    }
+    let value = body.into_data_stream().map_err(io::Error::other).into_async_read();
+    store.put(key, value).await.map_err(unavailable)
+}
+
+/// If the replica fails midway, the response breaks off without its last chunk, which clients report as an error.
+async fn get(State(store): State<Store>, Path(key): Path<String>) -> Response<Body> {
+    let value = store.get(key).await.map_err(unavailable)?;
+    let value = value.ok_or((StatusCode::NOT_FOUND, "no such key\n".into()))?;
+    Ok(Body::from_stream(files::blocks(value)))
+}
+
+fn unavailable(error: Error) -> (StatusCode, String) {
+    (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n"))
+}
