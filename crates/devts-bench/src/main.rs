@@ -5,6 +5,7 @@
 //! ```sh
 //! cargo run --release -p devts-bench              # five pairs of runs per size and runtime (minutes)
 //! cargo run --release -p devts-bench -- --quick   # two pairs of short runs
+//! cargo run --release -p devts-bench -- channels  # channels on slow and long links, against a TCP stream
 //! cargo run --release -p devts-bench -- disk DIR  # persistent `Kv`: put throughput and startup time
 //! cargo run --release -p devts-bench -- store DIR # commits and reads of a `Store`, against their limits
 //! cargo run --release -p devts-bench -- state DIR # 1 GiB `Store` state: checkpoints and disk loss
@@ -23,6 +24,7 @@
 #![expect(clippy::print_stdout, reason = "the result is a table on stdout")]
 
 mod bars;
+mod channels;
 mod chart;
 mod child;
 mod cluster;
@@ -66,6 +68,7 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let result = match arguments.split_first() {
         Some((first, rest)) if first == child::SUBCOMMAND => child::run(rest),
+        Some((first, rest)) if first == channels::SUBCOMMAND => channels::run(rest),
         Some((first, rest)) if first == disk::SUBCOMMAND => disk::run(rest),
         Some((first, rest)) if first == store::SUBCOMMAND => store::run(rest),
         Some((first, rest)) if first == store::member::SUBCOMMAND => store::member::run(rest),

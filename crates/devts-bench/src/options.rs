@@ -23,6 +23,7 @@ devts-bench: compares devts with plain framed TCP, using processes on loopback
 --tls           compare devts with TLS (\"devts\") against devts without TLS (\"raw\")
 --svg PATH      also plot the ratios
 
+devts-bench channels [RUNTIME [ROUNDS [SECONDS]]]: measures channels, and requests beside them, on four links
 devts-bench disk DIRECTORY: measures a persistent Kv, along with the disk's raw fsync rate
 devts-bench store DIRECTORY [ROUNDS] [commits|reads|waits]: measures a three-node Store against its limits
 devts-bench queue DIRECTORY [JOBS]: measures a job queue of three processes (default: 30000 jobs per round)

@@ -52,3 +52,12 @@ fn short_run_produces_all_tables_and_the_chart() {
     std::fs::remove_file(&picture).unwrap();
     assert_eq!(drawn.matches("<rect").count(), 12 + 12 + 3 + 1, "{drawn}");
 }
+
+#[test]
+#[ignore = "slow"]
+fn channels_are_measured_on_each_link() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_devts-bench"));
+    let output = devts_harness::run_with(command.args(["channels", "smol", "1", "1"]), b"", TIMEOUT).unwrap();
+    let table = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && table.lines().count() == 6, "{output:?}");
+}

@@ -29,6 +29,9 @@ struct Batch {
     end: u64,
     /// The bulk bytes that were in flight ahead of it.
     ahead: usize,
+    /// Whether it has the drained link to itself. Bytes behind it would delay its acknowledgement too, because
+    /// that is requested at the end of a write.
+    is_probe: bool,
     /// When the link first had the chance to send it.
     since: Option<Instant>,
     is_ack_requested: bool,
@@ -99,6 +102,7 @@ impl Pacer {
         flight.filling.end = end;
         if flight.filling.len >= batch_len {
             flight.filling.ahead = flight.len - flight.filling.len;
+            flight.filling.is_probe = self.is_draining && flight.batches.is_empty();
             flight.batches.push_back(core::mem::take(&mut flight.filling));
         }
     }
@@ -145,7 +149,7 @@ impl Pacer {
     }
 
     fn update_idle_round_trip(&mut self, now: Instant, batch: Batch, round_trip: Duration) {
-        if self.is_draining && batch.ahead == 0 {
+        if self.is_draining && batch.is_probe {
             self.is_draining = false;
             self.next_drain = now + DRAIN_INTERVAL;
             self.idle_round_trip = None;
@@ -166,5 +170,58 @@ impl Pacer {
             false => (ideal as usize).clamp(*limit - *limit / 8, *limit),
         };
         *limit = adapted.max(MIN_LIMIT).min(self.max_limit);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A link with an unlimited queue, and a sender that always has more.
+    struct Link {
+        pacer: Pacer,
+        now: Instant,
+        idle_at: Instant,
+        end: u64,
+        acks: VecDeque<(Instant, u64)>,
+    }
+
+    impl Link {
+        /// Returns the used share of `rate` over 10 s, and the longest wait in the queue.
+        fn run(&mut self, rate: f64, round_trip: Duration) -> (f64, Duration) {
+            let start = self.end;
+            let until = self.now + Duration::from_secs(10);
+            let mut longest = Duration::ZERO;
+            while self.now < until {
+                while self.pacer.has_capacity(Lane::Calls) {
+                    let len = self.pacer.batch_len(Lane::Calls);
+                    self.end += len as u64;
+                    self.pacer.written(Lane::Calls, len, self.end);
+                    assert!(self.pacer.transmitted(self.now, Lane::Calls, self.end));
+                    self.idle_at = self.idle_at.max(self.now) + Duration::from_secs_f64(len as f64 / rate);
+                    self.acks.push_back((self.idle_at + round_trip, self.end));
+                }
+                longest = longest.max(self.idle_at.since(self.now));
+                let (at, upto) = self.acks.pop_front().unwrap();
+                self.now = self.now.max(at);
+                self.pacer.acked(Some(self.now), Lane::Calls, upto);
+            }
+            ((self.end - start) as f64 / (10.0 * rate), longest)
+        }
+    }
+
+    #[test]
+    fn link_stays_busy_and_its_queue_short_while_the_route_changes() {
+        let now = Instant::ZERO;
+        let mut link = Link { pacer: Pacer::new(3 << 20), now, idle_at: now, end: 0, acks: VecDeque::new() };
+        for (rate, millis) in [(1.25e6, 2), (5e7, 50), (1.25e6, 2), (1.25e7, 100), (1.25e8, 0)] {
+            let round_trip = Duration::from_millis(millis);
+            link.run(rate, round_trip);
+            for _ in 0..3 {
+                let (share, wait) = link.run(rate, round_trip);
+                let limit = 2 * round_trip + Duration::from_millis(70);
+                assert!(share > 0.9 && wait < limit, "{rate} B/s, {millis} ms: {share}, {wait:?}");
+            }
+        }
     }
 }

@@ -235,8 +235,6 @@ async fn channel_errors_report_why_it_closed(runtime: ArcRuntime) {
     assert_eq!(unhandled.recv().await, Err(ChannelError::NoHandler { peer }));
     let unknown: Channel<String, usize> = node.open(peer, Unhandled).await.unwrap();
     assert_eq!(unknown.recv().await, Err(ChannelError::NoHandler { peer }));
-    let error = node.open::<_, u8, u8>(node.id(), Unhandled).await.unwrap_err();
-    assert_eq!(error, ChannelError::Oneself);
     let other_types: Channel<u8, String> = node.open(peer, Echo { accept: true }).await.unwrap();
     other_types.send(200).await.unwrap();
     assert_eq!(

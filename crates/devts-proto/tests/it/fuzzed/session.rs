@@ -13,7 +13,11 @@ use std::time::Duration;
 const MAX_STEPS: usize = 500;
 
 pub fn play(data: &[u8]) {
-    let mut run = Run { pair: Pair::linked(&small()), ends: Default::default(), next: 0 };
+    let mut run = Run {
+        pair: Pair::linked(&small()).extended(data.len().is_multiple_of(2)),
+        ends: Default::default(),
+        next: 0,
+    };
     let mut input = Input(data);
     for _ in 0..MAX_STEPS {
         if input.is_empty() {

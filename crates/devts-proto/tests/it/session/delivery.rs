@@ -7,7 +7,7 @@ use devts_proto::id::{ChannelId, RequestId};
 use devts_proto::session::Incoming;
 use proptest::prelude::*;
 use proptest::test_runner::RngAlgorithm;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 #[derive(Clone, Debug)]
@@ -56,7 +56,7 @@ fn op() -> impl Strategy<Value = Op> {
 struct Messages {
     calls: Vec<Vec<u8>>,
     channels: BTreeMap<ChannelId, Vec<Vec<u8>>>,
-    closed: Vec<ChannelId>,
+    closed: BTreeSet<ChannelId>,
 }
 
 #[derive(Default)]
@@ -105,12 +105,17 @@ impl End {
                 self.received.channels.entry(sent_on).or_default().push(body.to_vec());
             }
             Incoming::ChannelClosed { channel, why: ChannelEnd::Closed } => {
-                self.received.closed.push(ChannelId(channel.0 ^ 1));
+                self.received.closed.insert(ChannelId(channel.0 ^ 1));
             }
             Incoming::ChannelRoom { .. } => {}
             other => panic!("unexpected: {other:?}"),
         }
     }
+}
+
+/// Large replies fall into two flows, whose pieces interleave.
+fn reply_to(request: RequestId) -> Vec<u8> {
+    request.0.to_le_bytes().repeat([1, 1, 10_000, 35_000][request.0 as usize % 4])
 }
 
 struct Model {
@@ -181,7 +186,7 @@ impl Model {
 
     fn answer(&mut self, at: usize) {
         if let Some(request) = self.ends[at].to_answer.pop() {
-            self.pair.session(at).reply(request, Outcome::Ok, &request.0.to_le_bytes());
+            self.pair.session(at).reply(request, Outcome::Ok, &reply_to(request));
         }
     }
 
@@ -200,7 +205,7 @@ impl Model {
     fn channel_close(&mut self, at: usize) {
         if let Some(channel) = self.ends[at].open.pop() {
             self.pair.session(at).channel_close(channel, ChannelEnd::Closed);
-            self.ends[at].sent.closed.push(channel);
+            self.ends[at].sent.closed.insert(channel);
         }
     }
 
@@ -232,7 +237,7 @@ impl Model {
         for (at, end) in self.ends.iter().enumerate() {
             assert_eq!(end.sent, self.ends[1 - at].received);
             let replies: BTreeMap<RequestId, Vec<u8>> =
-                end.asked.iter().map(|id| (*id, id.0.to_le_bytes().to_vec())).collect();
+                end.asked.iter().map(|id| (*id, reply_to(*id))).collect();
             assert_eq!(end.replies, replies);
             assert!(self.pair.ends[at].session.is_flushed() && self.pair.ends[at].ended.is_empty());
             assert_eq!(self.pair.ends[at].session.unconsumed(), 0);
@@ -275,8 +280,11 @@ proptest! {
         ..ProptestConfig::default()
     })]
     #[test]
-    fn messages_arrive_once_and_in_order_across_reconnects(ops in prop::collection::vec(op(), 0..250)) {
-        let mut model = Model { pair: Pair::new(&small()), ends: Default::default() };
+    fn messages_arrive_once_and_in_order_across_reconnects(
+        is_extended in any::<bool>(),
+        ops in prop::collection::vec(op(), 0..250)
+    ) {
+        let mut model = Model { pair: Pair::new(&small()).extended(is_extended), ends: Default::default() };
         model.pair.link();
         ops.into_iter().for_each(|op| model.perform(op));
         model.finish();
@@ -285,9 +293,10 @@ proptest! {
 
     #[test]
     fn session_resets_cause_no_duplicates_or_unreported_losses(
+        is_extended in any::<bool>(),
         ops in prop::collection::vec(prop_oneof![20 => op(), 1 => (0..2usize).prop_map(Op::End)], 0..250)
     ) {
-        let mut model = Model { pair: Pair::new(&small()), ends: Default::default() };
+        let mut model = Model { pair: Pair::new(&small()).extended(is_extended), ends: Default::default() };
         model.pair.link();
         ops.into_iter().for_each(|op| model.perform(op));
         model.finish();

@@ -49,7 +49,7 @@ fn invalid_resume_leaves_requests_open() {
 #[test]
 fn protocol_violations_return_specific_errors() {
     let invalid = |what| SessionError::Message(CodecError::Invalid(what));
-    let cases: [(Lane, &[u8], SessionError); 17] = [
+    let cases: [(Lane, &[u8], SessionError); 19] = [
         (Lane::Calls, &[0], invalid("message length")),
         (Lane::Calls, &[0xff; 10], invalid("message length")),
         (
@@ -66,6 +66,8 @@ fn protocol_violations_return_specific_errors() {
         (Lane::Calls, &[5, 1, 1, 0, 0, 0, 5, 1, 1, 0, 0, 0], invalid("request id")),
         (Lane::Calls, &[5, 2, 1, 0, 0, 0], invalid("channel")), // numbered as if this end had opened it
         (Lane::Calls, &[3, 3, 0, 0], invalid("channel")),       // never opened
+        (Lane::Calls, &[3, 6, 0, 0], invalid("channel")),
+        (Lane::Calls, &[5, 2, 0, 0, 0, 0, 3, 6, 0, 0, 2, 4, 0], invalid("channel")), // closed within a message
         (Lane::Replies, &[4, 16, 1, 9, 0], invalid("outcome")),
         (Lane::Replies, &[3, 19, 0, 0], invalid("channel end")),
         (Lane::Replies, &[3, 21, 0, 0], invalid("state ask")),
@@ -80,6 +82,20 @@ fn protocol_violations_return_specific_errors() {
         session.end();
         assert_eq!(receive(&mut session, lane, 0, bytes), Ok(()), "data of an ended session is ignored");
     }
+}
+
+#[test]
+fn incomplete_replies_are_bounded_in_number_and_size() {
+    let many: Vec<u8> = (0..9).flat_map(|request| message(&[23, request, 0])).collect();
+    assert_eq!(
+        receive(&mut established(), Lane::Replies, 0, &many),
+        Err(CodecError::Invalid("piece").into())
+    );
+    let endless = message(&vec![23; 1 << 20]).repeat(17);
+    assert!(matches!(
+        receive(&mut established(), Lane::Replies, 0, &endless),
+        Err(SessionError::TooLarge { .. })
+    ));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Tests channels: flow control, half-close, abort, and opening from both ends.
 
 use super::pair::{Pair, calls, small};
+use devts_proto::Config;
 use devts_proto::call::{Call, CallError, ChannelEnd};
 use devts_proto::id::ChannelId;
 use devts_proto::session::{Incoming, Lane};
@@ -105,15 +106,15 @@ fn empty_messages_count_against_channel_window() {
 }
 
 #[test]
-fn channel_blocked_by_full_session_is_notified_of_capacity() {
+fn full_session_does_not_refuse_channel_messages() {
     let mut pair = Pair::linked(&small());
     let (here, _) = open(&mut pair, 0);
     pair.cut();
     while pair.session(0).send(1, &[0; 1000], None).is_ok() {}
-    assert_eq!(pair.session(0).channel_send(here, &[1; 1000]), Err(CallError::Full));
+    pair.session(0).channel_send(here, &[1; 1000]).unwrap();
     pair.link();
     pair.settle();
-    assert_eq!(pair.got(0), [Incoming::ChannelRoom { channel: here }]);
+    assert_eq!(data(&pair.got(1)), [[1; 1000]]);
     assert!(pair.session(0).take_room());
 }
 
@@ -226,4 +227,45 @@ fn the_number_of_channels_of_a_peer_is_bounded() {
     pair.session(0).channel_close(ids[0], ChannelEnd::PeerGone);
     pair.settle();
     open(&mut pair, 0);
+}
+
+/// Returns how many messages of 64 KiB a new channel takes once its reader has read this many windows.
+fn window_after(pair: &mut Pair, windows: usize) -> usize {
+    let (here, there) = open(pair, 0);
+    let mut unread = 0;
+    for _ in 0..=windows {
+        (0..unread).for_each(|_| pair.session(1).channel_consumed(there, 64 << 10));
+        pair.settle();
+        while pair.session(0).channel_send(here, &[1; 64 << 10]).is_ok() {}
+        pair.settle();
+        unread = pair.got(1).len();
+    }
+    unread
+}
+
+#[test]
+fn window_grows_only_with_reading_and_within_the_limit_of_the_session() {
+    let mut pair = Pair::linked(&Config::default()).extended(true);
+    assert_eq!(window_after(&mut pair, 0), 3);
+    let stalled: Vec<usize> = (0..5).map(|_| window_after(&mut pair, 7)).collect();
+    assert!((56..=60).contains(&stalled[0]) && (2..=3).contains(&stalled[4]), "{stalled:?}");
+    pair.session(1).channel_close(ChannelId(3), ChannelEnd::PeerGone);
+    assert!(window_after(&mut pair, 7) >= 56, "a dropped channel returns its overdraft");
+    assert!(window_after(&mut Pair::linked(&Config::default()), 7) <= 3, "0.1.3 enforces the initial window");
+}
+
+#[test]
+fn openings_do_not_overtake_so_many_ends_that_the_peer_refuses_them() {
+    let mut pair = Pair::linked(&Config::default()).extended(true);
+    for _ in 0..1500 {
+        let channel = pair.session(0).open(1, b"").unwrap_or_else(|_| {
+            pair.settle();
+            assert!(pair.session(0).take_room());
+            pair.session(0).open(1, b"").unwrap()
+        });
+        pair.session(0).channel_send(channel, &[1; 2000]).unwrap();
+        pair.session(0).channel_close(channel, ChannelEnd::PeerGone);
+    }
+    pair.settle();
+    assert_eq!(data(&pair.got(1)).len(), 1500);
 }

@@ -1,0 +1,187 @@
+//! Tests that channels and large replies fill a slow link without delaying small calls. Runs in virtual time.
+
+use devts::sim::{Plan, Shared, World};
+use devts::{Bytes, Channel, Config, Context, Event, Node, NodeHandle, Result};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+const SECOND: Duration = Duration::from_secs(1);
+const TEN_MEGABITS: &str = "latency 1ms rate 1250000";
+
+/// Requests this many bytes.
+#[derive(Serialize, Deserialize, Event)]
+#[event("bulk.get", reply = Bytes)]
+struct Get(usize);
+
+/// Opens a channel whose reader stalls after this many messages.
+#[derive(Serialize, Deserialize, Event)]
+#[event("bulk.read")]
+struct Read(usize);
+
+/// Has the bytes that each channel has read.
+#[derive(Default)]
+struct Sink(Vec<Shared<usize>>);
+
+#[devts::node("sink")]
+impl Node for Sink {
+    #[on]
+    fn get(&mut self, Get(len): Get) -> Bytes {
+        vec![7; len].into()
+    }
+
+    #[on]
+    fn read(&mut self, Read(count): Read, cx: &mut Context<Self>) -> Result {
+        let channel = cx.accept::<Bytes, ()>()?;
+        let total = Shared::default();
+        self.0.push(total.clone());
+        cx.spawn(async move {
+            for _ in 0..count {
+                let Ok(Some(message)) = channel.recv().await else { return };
+                total.with(|total| *total += message.len());
+            }
+            std::future::pending().await
+        });
+        Ok(())
+    }
+}
+
+struct Pair {
+    sender: NodeHandle<Sink>,
+    receiver: NodeHandle<Sink>,
+}
+
+impl Pair {
+    async fn flood(&self, channels: usize, len: usize, reads: usize) {
+        let message = Bytes::from(vec![0; len]);
+        for _ in 0..channels {
+            let channel: Channel<Bytes, ()> =
+                self.sender.open(self.receiver.id(), Read(reads)).await.unwrap();
+            let message = message.clone();
+            self.sender.spawn(async move { while channel.send(message.clone()).await.is_ok() {} });
+        }
+        self.sender.sleep(3 * SECOND).await;
+    }
+
+    async fn slowest_request(&self, len: usize) -> Duration {
+        let mut slowest = Duration::ZERO;
+        for _ in 0..5 {
+            self.sender.sleep(SECOND).await;
+            let start = self.sender.now();
+            assert_eq!(self.sender.request(self.receiver.id(), Get(len)).await.unwrap().len(), len);
+            slowest = slowest.max(self.sender.now() - start);
+        }
+        slowest
+    }
+
+    async fn totals(&self) -> Vec<usize> {
+        self.receiver.with(|sink, _| sink.0.iter().map(Shared::get).collect()).await.unwrap()
+    }
+
+    async fn unread(&self) -> u64 {
+        self.receiver.stats().await.unwrap().queue("channels received").unwrap().held as u64
+    }
+}
+
+/// `windows` has the channel windows of the sender and the receiver, unless they are the default.
+fn with_pair<T>(link: &str, windows: [Option<usize>; 2], test: impl AsyncFnOnce(Pair) -> T) -> T {
+    let world = World::new(1);
+    let join = async |name, window: Option<usize>| {
+        let mut config = Config::lan();
+        config.engine.channel_window = window.unwrap_or(config.engine.channel_window);
+        devts::join("n1:4000", Sink::default())
+            .config(config)
+            .runtime(world.machine(name))
+            .bind(4000)
+            .await
+            .unwrap()
+    };
+    let scenario = async {
+        let pair = Pair { sender: join("n1", windows[0]).await, receiver: join("n2", windows[1]).await };
+        world.sleep(SECOND).await;
+        world
+            .apply(&Plan::parse(&format!("at 0s slow n1 from n2 {link}"), 2).unwrap().steps[0].fault)
+            .unwrap();
+        test(pair).await
+    };
+    world.block_on(scenario).unwrap()
+}
+
+#[test]
+fn request_overtakes_any_number_of_channels_and_large_messages() {
+    for (channels, len) in [(1, 64 << 10), (32, 64 << 10), (4, 4 << 20), (32, 500)] {
+        let slowest = with_pair(TEN_MEGABITS, [None; 2], async |pair| {
+            pair.flood(channels, len, usize::MAX).await;
+            pair.slowest_request(0).await
+        });
+        assert!(slowest < SECOND / 10, "{slowest:?} beside {channels} channels with messages of {len} B");
+    }
+}
+
+#[test]
+fn smaller_replies_overtake_a_large_one() {
+    with_pair(TEN_MEGABITS, [None; 2], async |pair| {
+        let large = pair.sender.request(pair.receiver.id(), Get(15_000_000)).timeout(15 * SECOND);
+        let others = async { [pair.slowest_request(0).await, pair.slowest_request(100_000).await] };
+        let (large, [small, medium]) = futures_util::future::join(large, others).await;
+        assert!(large.unwrap()[..] == vec![7; 15_000_000]);
+        assert!(small < SECOND / 5 && medium < SECOND / 3, "{small:?}, {medium:?}");
+    });
+}
+
+#[test]
+fn channels_fill_the_link_and_share_it_equally() {
+    let totals = with_pair(TEN_MEGABITS, [None; 2], async |pair| {
+        pair.flood(8, 64 << 10, usize::MAX).await;
+        pair.sender.sleep(13 * SECOND).await;
+        pair.totals().await
+    });
+    assert!(totals.iter().all(|total| (2_200_000..2_800_000).contains(total)), "{totals:?}");
+}
+
+#[test]
+fn window_that_either_node_has_configured_stays_a_limit() {
+    const WINDOW: usize = 256 << 10;
+    for windows in [[None, None], [Some(WINDOW), None], [None, Some(WINDOW)]] {
+        let unread = with_pair("latency 1ms", windows, async |pair| {
+            pair.flood(1, 64 << 10, 100).await;
+            pair.unread().await
+        });
+        assert_eq!(unread > WINDOW as u64, windows == [None; 2], "{unread} B with {windows:?}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn thousand_unread_channels_stay_within_their_initial_windows() {
+    with_pair("latency 1ms", [None; 2], async |pair| {
+        pair.flood(1000, 64 << 10, 0).await;
+        assert!(pair.slowest_request(0).await < SECOND / 10);
+        assert!((128_000 << 10..=256_000 << 10).contains(&pair.unread().await));
+    });
+}
+
+/// The handler's node takes no more calls, so the channel's bytes stay in flight until the reply has arrived.
+#[test]
+fn large_reply_reaches_a_handler_behind_which_a_channel_has_stalled() {
+    #[derive(Serialize, Deserialize, Event)]
+    #[event("bulk.ballast")]
+    struct Ballast(Bytes);
+
+    with_pair("latency 1ms rate 12500000", [None; 2], async |pair| {
+        pair.flood(4, 64 << 10, usize::MAX).await;
+        let sender = pair.sender.id();
+        let turn = pair.receiver.call(move |_, cx| {
+            Box::pin(async move {
+                cx.sleep(2 * SECOND).await;
+                cx.request(sender, Get(2_000_000)).await
+            })
+        });
+        let ballast = async {
+            for _ in 0..6 {
+                pair.sender.send(pair.receiver.id(), Ballast(vec![0; 1 << 20].into())).await.unwrap();
+            }
+        };
+        let (reply, ()) = futures_util::future::join(turn, ballast).await;
+        assert_eq!(reply.unwrap().unwrap().len(), 2_000_000);
+    });
+}

@@ -1,0 +1,106 @@
+//! Tests `request_quorum` with slow, failing and absent replicas. Runs in virtual time.
+
+use devts::errors::RequestError;
+use devts::sim::World;
+use devts::{Bytes, Context, Error, Event, Node, NodeHandle, NodeId, Result};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Default, Serialize, Deserialize, Event)]
+#[event("replica.write", reply = u32)]
+struct Write(Bytes);
+
+#[derive(Default)]
+struct Replica {
+    writes: u32,
+    delay: Duration,
+    is_broken: bool,
+}
+
+#[devts::node("replica")]
+impl Node for Replica {
+    #[on]
+    async fn write(&mut self, _: Write, cx: &mut Context<Self>) -> Result<u32> {
+        cx.sleep(self.delay).await;
+        self.writes += 1;
+        if self.is_broken { Err(Error::msg("disk full")) } else { Ok(self.writes) }
+    }
+}
+
+/// The handler of the last replica takes a second.
+fn with_replicas(test: impl AsyncFnOnce(&[NodeHandle<Replica>], [NodeId; 3])) {
+    let world = World::new(1);
+    let scenario = async {
+        let mut nodes = Vec::new();
+        for (name, delay) in [("n1", Duration::ZERO), ("n2", SECOND / 1000), ("n3", SECOND)] {
+            let replica = Replica { delay, ..Replica::default() };
+            nodes
+                .push(devts::join("n1:4000", replica).runtime(world.machine(name)).bind(4000).await.unwrap());
+        }
+        world.sleep(SECOND).await;
+        test(&nodes, [0, 1, 2].map(|index| nodes[index].id())).await;
+    };
+    world.block_on(scenario).unwrap();
+}
+
+#[test]
+fn quorum_does_not_wait_for_a_slow_replica_which_still_gets_the_request() {
+    for caller in [0, 2] {
+        with_replicas(async |nodes, ids| {
+            let node = &nodes[caller];
+            let start = node.now();
+            for number in 1..=3 {
+                let mut replies =
+                    node.request_quorum(ids, 2, Write::default()).timeout(60 * SECOND).await.unwrap();
+                replies.sort_by_key(|(id, _)| *id != ids[0]);
+                assert_eq!(replies, [(ids[0], number), (ids[1], number)]);
+            }
+            assert!(node.now() - start < SECOND / 10);
+            node.sleep(4 * SECOND).await;
+            assert_eq!(nodes[2].with(|replica, _| replica.writes).await.unwrap(), 3);
+        });
+    }
+}
+
+#[test]
+fn call_fails_as_soon_as_the_quorum_is_out_of_reach() {
+    with_replicas(async |nodes, ids| {
+        let node = &nodes[0];
+        nodes[1].with(|replica, _| replica.is_broken = true).await.unwrap();
+        assert_eq!(node.request_quorum(ids, 2, Write::default()).await.unwrap(), [(ids[0], 1), (ids[2], 1)]);
+        let start = node.now();
+        let error = node.request_quorum(ids, 3, Write::default()).await.unwrap_err();
+        assert!(node.now() - start < SECOND / 10);
+        assert!(error.may_have_run() && error.to_string().contains("disk full"), "{error}");
+        assert!(
+            node.request_quorum(ids, 2, Write::default()).timeout(SECOND / 2).await.unwrap_err().is_timeout()
+        );
+
+        let twice = node.request_quorum([ids[0]; 2], 2, Write::default()).await.unwrap_err();
+        assert!(matches!(twice, RequestError::NoQuorum { nodes: 1, .. }) && !twice.may_have_run());
+        assert!(!node.request_quorum(NodeId::new(7), 1, Write::default()).await.unwrap_err().may_have_run());
+    });
+}
+
+#[test]
+fn turn_can_wait_for_a_quorum_of_other_nodes_only() {
+    with_replicas(async |nodes, ids| {
+        let in_turn =
+            |ids: Vec<_>| nodes[0].call(|_, cx| Box::pin(cx.request_quorum(ids, 1, Write::default())));
+        assert!(matches!(in_turn(ids.into()).await.unwrap(), Err(RequestError::Deadlock { .. })));
+        assert_eq!(in_turn(ids[1..].into()).await.unwrap(), Ok(vec![(ids[1], 1)]));
+    });
+}
+
+#[test]
+fn requests_do_not_pile_up_behind_a_slow_replica() {
+    with_replicas(async |nodes, ids| {
+        for _ in 0..40 {
+            nodes[0].request_quorum(ids, 2, Write(vec![0; 1 << 20].into())).await.unwrap();
+        }
+        let left_out = nodes[0].stats().await.unwrap().counted.overloaded;
+        assert!((25..40).contains(&left_out), "{left_out}");
+    });
+}
