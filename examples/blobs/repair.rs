@@ -29,8 +29,9 @@ pub(crate) async fn run(node: Cluster, files: Arc<Files>) {
             is_reported = false;
             continue;
         }
+        let is_current = || members == members_of(&node, &node.view());
         let mut failures = Vec::new();
-        for (key, version) in files.all() {
+        for (key, version) in files.all().into_iter().take_while(|_| is_current()) {
             if confirmed.get(&key) != Some(&version) {
                 match place(&node, &view, files.clone(), key.clone(), version).await {
                     Ok(Kept::Yes) => _ = confirmed.insert(key, version),
@@ -41,7 +42,7 @@ pub(crate) async fn run(node: Cluster, files: Arc<Files>) {
         }
         if let Some(error) = failures.first() {
             log::warn!("{} blobs are not on all their owners yet: {error}", failures.len());
-        } else if !is_reported {
+        } else if !is_reported && is_current() {
             log::info!("repaired for {} instances, {} blobs are here", members.len(), confirmed.len());
         }
         is_reported = failures.is_empty();

@@ -94,7 +94,7 @@ def join(cluster, command):
     cluster.destroy(3)
 
 
-def measure(cluster, megabytes, megabits):
+def measure(cluster, megabytes, megabits, far_programs):
     backup = cluster.directory / "backup"
 
     def command(*words):
@@ -105,7 +105,7 @@ def measure(cluster, megabytes, megabits):
         bench.fill(cluster, megabytes)
     over_bad_link("a backup", lambda: backup.stat().st_size, megabits, command("backup", cluster.seeds[0], backup))
     size = backup.stat().st_size
-    serve = [cluster.programs / "devts-sqlite", "serve", "127.0.0.1:80"]
+    serve = [far_programs / "devts-sqlite", "serve", "127.0.0.1:80"]
     over_bad_link("a new replica", lambda: size, megabits, lambda: join(cluster, serve))
     cluster.destroy(*bench.INSTANCES)
     for index in bench.INSTANCES:
@@ -122,6 +122,7 @@ def main():
     parser.add_argument("size", nargs="?", type=int, default=1000, help="in MB (default: 1000)")
     parser.add_argument("--rate", type=int, default=100, help="of the link in Mbit/s (default: 100)")
     parser.add_argument("--programs", type=pathlib.Path, help="use devts and devts-sqlite from this directory")
+    parser.add_argument("--replica", type=pathlib.Path, help="likewise for the new replica, to mix two releases")
     parser.add_argument("--is-isolated", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     programs = (arguments.programs or bench.build()).resolve()
@@ -132,7 +133,7 @@ def main():
     cluster = bench.Cluster(programs, 4101, NEAR)
     try:
         with far_side():
-            measure(cluster, arguments.size, arguments.rate)
+            measure(cluster, arguments.size, arguments.rate, (arguments.replica or programs).resolve())
     finally:
         cluster.destroy(*bench.INSTANCES, 3)
         (cluster.directory / "backup").unlink(missing_ok=True)

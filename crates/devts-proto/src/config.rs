@@ -109,7 +109,7 @@ pub struct Config {
     /// How many bytes of calls (sends, requests and channel openings) are buffered per peer until
     /// acknowledged. Default 4 MiB.
     ///
-    /// In addition, channel messages and large replies may each have three quarters of this in flight.
+    /// In addition, channel messages may have three quarters of this in flight.
     pub session: usize,
     /// The maximum size of a message that this node sends, in bytes, excluding headers. The default and
     /// maximum is 16 MiB.

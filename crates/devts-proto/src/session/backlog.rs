@@ -2,8 +2,10 @@
 //!
 //! Nothing overtakes the bytes in a lane, so bulk data enters its lane only as the [`Pacer`] allows, and a large
 //! message does so in pieces. Until then it waits in a *flow*. Each flow is ordered, and the flows of a lane
-//! take turns. A channel is one flow, and so are replies of a similar size. If each reply were a flow, an
-//! overloaded link would advance all of them and complete none in time.
+//! take turns. A channel is one flow, and so are the replies of one [`size_class`].
+//!
+//! Only one message of each size class is incomplete at a time. Otherwise a busy link would advance all large
+//! messages and complete none in time, and the receiver would have to hold them all.
 //!
 //! The credit of a channel bounds its flow. Waiting replies cost the peer its credit for further calls.
 //!
@@ -12,8 +14,9 @@
 
 use super::lane::{Lane, SendBuffer};
 use super::message;
-use super::pacer::Pacer;
+use super::pacer::{MIN_BATCH, Pacer};
 use crate::call::Outcome;
+use crate::config::MAX_MESSAGE;
 use crate::id::{ChannelId, RequestId};
 use crate::sorted::SortedMap;
 use alloc::collections::VecDeque;
@@ -22,6 +25,15 @@ use bytes::Bytes;
 
 /// A channel message up to this size need not wait for the turns of other flows.
 const SMALL_MESSAGE: usize = 1024;
+
+/// The most messages of a lane that are incomplete at once. Receivers enforce it.
+pub(super) const MAX_INCOMPLETE: usize = 8;
+const _: () = assert!(size_class(MAX_MESSAGE) - size_class(MIN_BATCH) < MAX_INCOMPLETE as u32);
+
+/// The messages of a class differ in size by less than a factor of four.
+const fn size_class(len: usize) -> u32 {
+    len.ilog2() / 2
+}
 
 /// The fields of a message that may have to wait.
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +49,7 @@ impl Header {
     fn flow(self, len: usize) -> u64 {
         match self {
             Header::Data(id) | Header::Close(id) | Header::Left(id) | Header::Failure(id) => id.0,
-            Header::Reply(..) => u64::from(len.ilog(4)),
+            Header::Reply(..) => u64::from(size_class(len)),
         }
     }
 
@@ -94,11 +106,50 @@ impl PacedLane<'_> {
     }
 }
 
+#[derive(Debug, Default)]
+struct Flow {
+    /// The body of the first message is without the pieces that are already in the lane.
+    messages: VecDeque<(Header, Bytes)>,
+    /// The size class of the first message, while it is incomplete.
+    incomplete: Option<u32>,
+}
+
+impl Flow {
+    /// Returns the size class that the next piece would newly occupy.
+    fn class_to_occupy(&self, lane: &PacedLane<'_>) -> Option<u32> {
+        let (header, body) = self.messages.front().filter(|_| self.incomplete.is_none())?;
+        (lane.piece_len(*header, body.len()) < body.len()).then(|| size_class(body.len()))
+    }
+
+    /// Writes about one batch, and returns the length of its bodies. Only its first piece may start to split a
+    /// message, because other flows may be waiting for that size class.
+    fn take_turn(&mut self, lane: &mut PacedLane<'_>) -> usize {
+        self.incomplete = self.incomplete.or(self.class_to_occupy(lane));
+        let mut written = 0;
+        let mut bodies = 0;
+        while written < lane.pacer.batch_len(lane.lane)
+            && self.class_to_occupy(lane).is_none()
+            && let Some((header, body)) = self.messages.front_mut()
+        {
+            let piece = body.split_to(lane.piece_len(*header, body.len()));
+            bodies += piece.len();
+            written += lane.write(*header, &piece, body.is_empty());
+            if body.is_empty() {
+                self.messages.pop_front();
+                self.incomplete = None;
+            }
+        }
+        bodies
+    }
+}
+
 /// The waiting messages of one lane.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// No flow is empty. The body of its first message is without the pieces that are already in the lane.
-    flows: SortedMap<u64, VecDeque<(Header, Bytes)>>,
+    /// No flow is empty.
+    flows: SortedMap<u64, Flow>,
+    /// The size classes of the incomplete messages.
+    occupied: Vec<u32>,
     /// The keys of `flows`, in the order of their turns.
     turns: VecDeque<u64>,
     bytes: usize,
@@ -109,12 +160,9 @@ impl Backlog {
         self.bytes
     }
 
-    /// Returns the number of channels that this node has ended without the peer being able to know.
-    pub(super) fn ending_channels(&self) -> usize {
-        self.flows
-            .values()
-            .filter(|flow| flow.back().is_some_and(|(header, _)| header.ends_channel()))
-            .count()
+    /// Returns the channels that have waiting messages.
+    pub(super) fn channels(&self) -> impl Iterator<Item = ChannelId> {
+        self.turns.iter().map(|key| ChannelId(*key))
     }
 
     pub(super) fn send(&mut self, mut lane: PacedLane<'_>, header: Header, body: &[u8]) {
@@ -126,7 +174,7 @@ impl Backlog {
             }
             self.turns.push_back(key);
         }
-        self.flows.entry(key).or_default().push_back((header, Bytes::copy_from_slice(body)));
+        self.flows.entry(key).or_default().messages.push_back((header, Bytes::copy_from_slice(body)));
         self.bytes += body.len();
         self.resume(lane);
     }
@@ -134,21 +182,13 @@ impl Backlog {
     /// Moves messages into the lane while it has capacity.
     pub(super) fn resume(&mut self, mut lane: PacedLane<'_>) {
         while lane.pacer.has_capacity(lane.lane)
-            && let Some(key) = self.turns.pop_front()
+            && let Some(key) = self.next_turn(&lane)
         {
             let flow = self.flows.get_mut(&key).expect("only existing flows take turns");
-            let mut written = 0;
-            while written < lane.pacer.batch_len(lane.lane)
-                && let Some((header, body)) = flow.front_mut()
-            {
-                let piece = body.split_to(lane.piece_len(*header, body.len()));
-                self.bytes -= piece.len();
-                written += lane.write(*header, &piece, body.is_empty());
-                if body.is_empty() {
-                    flow.pop_front();
-                }
-            }
-            if flow.is_empty() {
+            self.occupied.retain(|class| Some(*class) != flow.incomplete);
+            self.bytes -= flow.take_turn(&mut lane);
+            self.occupied.extend(flow.incomplete);
+            if flow.messages.is_empty() {
                 self.flows.remove(&key);
             } else {
                 self.turns.push_back(key);
@@ -156,10 +196,18 @@ impl Backlog {
         }
     }
 
+    /// A flow that waits for its size class keeps its place. The flow that occupies the class is always ready.
+    fn next_turn(&mut self, lane: &PacedLane<'_>) -> Option<u64> {
+        let is_ready =
+            |key| self.flows[key].class_to_occupy(lane).is_none_or(|class| !self.occupied.contains(&class));
+        self.turns.remove(self.turns.iter().position(is_ready)?)
+    }
+
     /// Drops the messages of a channel that the peer no longer reads.
     pub(super) fn discard(&mut self, channel: ChannelId) {
         if let Some(flow) = self.flows.remove(&channel.0) {
-            self.bytes -= flow.iter().map(|(_, body)| body.len()).sum::<usize>();
+            self.bytes -= flow.messages.iter().map(|(_, body)| body.len()).sum::<usize>();
+            self.occupied.retain(|class| Some(*class) != flow.incomplete);
             self.turns.retain(|key| *key != channel.0);
         }
     }

@@ -2,7 +2,7 @@
 //! whole, or rejected without any effect.
 
 use super::backlog::Header;
-use super::channels::{MAX_PEER_CHANNELS, SendCapacity};
+use super::channels::SendCapacity;
 use super::lane::Lane;
 use super::message::{self, MAX_BODYLESS_MESSAGE};
 use super::{Session, UnackedCall};
@@ -62,7 +62,7 @@ impl Session {
         if body.len() > self.limits.max_message {
             self.push_reply(request, Outcome::Remote, b"the reply is longer than a message may be");
         } else if body.len() > MAX_RUN {
-            self.push_bulk(Lane::Replies, Header::Reply(request, outcome), body);
+            self.push_paced(Lane::Replies, Header::Reply(request, outcome), body);
         } else {
             self.push_reply(request, outcome, body);
         }
@@ -93,9 +93,7 @@ impl Session {
 
     /// Opens a channel, with an initial event.
     pub fn open(&mut self, ty: u16, body: &[u8]) -> Result<ChannelId, CallError> {
-        // The opening would overtake the ends of earlier channels, which the peer still counts against its limit.
-        let ending = self.backlogs[Lane::Calls as usize].ending_channels();
-        if ending > 0 && ending + self.channels.own_count() >= MAX_PEER_CHANNELS {
+        if self.channels.would_overtake_limit(self.backlogs[Lane::Calls as usize].channels()) {
             self.full = true;
             return Err(CallError::Full);
         }
@@ -122,7 +120,7 @@ impl Session {
             }
             SendCapacity::Available => {
                 self.channels.sent(channel, len);
-                self.push_bulk(Lane::Calls, Header::Data(channel), body);
+                self.push_paced(Lane::Calls, Header::Data(channel), body);
                 Ok(())
             }
         }
@@ -138,10 +136,10 @@ impl Session {
         // them per channel, and the limit was checked when the channel was opened.
         match why {
             ChannelEnd::Closed if self.channels.close(channel) => {
-                self.push_bulk(Lane::Calls, Header::Close(channel), &[]);
+                self.push_paced(Lane::Calls, Header::Close(channel), &[]);
             }
             ChannelEnd::PeerGone if self.channels.remove(channel) => {
-                self.push_bulk(Lane::Calls, Header::Left(channel), &[]);
+                self.push_paced(Lane::Calls, Header::Left(channel), &[]);
             }
             ChannelEnd::NoHandler if self.channels.remove(channel) => self.refuse_channel(channel, why),
             _ => {}
@@ -152,7 +150,7 @@ impl Session {
     /// not support that, so follow it with [`Session::channel_close`].
     pub(crate) fn channel_fail(&mut self, channel: ChannelId, text: &str) {
         if self.extensions.pieces && self.channels.remove(channel) {
-            self.push_bulk(
+            self.push_paced(
                 Lane::Calls,
                 Header::Failure(channel),
                 &text.as_bytes()[..text.len().min(MAX_RUN)],
@@ -215,7 +213,7 @@ impl Session {
         self.push(Lane::Replies, &[]);
     }
 
-    fn push_bulk(&mut self, lane: Lane, header: Header, body: &[u8]) {
+    fn push_paced(&mut self, lane: Lane, header: Header, body: &[u8]) {
         let (backlog, lane) = self.paced(lane);
         backlog.send(lane, header, body);
     }

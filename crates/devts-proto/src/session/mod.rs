@@ -34,7 +34,7 @@ pub use receive::{Incoming, SessionError};
 pub use resume::{Ended, Resume, Resumed};
 pub(crate) use snapshots::MAX_SNAPSHOT_REQUESTS;
 
-use crate::config::Config;
+use crate::config::{Config, MAX_MESSAGE};
 use crate::id::RequestId;
 use crate::time::Instant;
 use alloc::collections::VecDeque;
@@ -61,9 +61,10 @@ struct Limits {
 }
 
 impl Limits {
-    /// With the default settings, bulk data leaves a quarter of the peer's receive window to calls.
+    /// With the default settings, channels leave a quarter of the peer's receive window to calls. Replies use no
+    /// window, and are in memory anyway.
     fn pacer(self) -> Pacer {
-        Pacer::new(self.session / 4 * 3)
+        Pacer::new([self.session / 4 * 3, MAX_MESSAGE])
     }
 }
 

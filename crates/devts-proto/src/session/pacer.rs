@@ -15,7 +15,7 @@ use core::time::Duration;
 
 const INITIAL_LIMIT: usize = 256 << 10;
 const MIN_LIMIT: usize = 64 << 10;
-const MIN_BATCH: usize = 16 << 10;
+pub(super) const MIN_BATCH: usize = 16 << 10;
 const MAX_BATCH: usize = 128 << 10;
 /// Covers the scheduling delays of a busy host, which dwarf the round trip of a local network.
 const TOLERATED_DELAY: Duration = Duration::from_millis(20);
@@ -41,6 +41,7 @@ struct Batch {
 #[derive(Debug)]
 struct Flight {
     limit: usize,
+    max_limit: usize,
     /// The total length of `batches` and `filling`.
     len: usize,
     batches: VecDeque<Batch>,
@@ -52,23 +53,22 @@ struct Flight {
 pub(super) struct Pacer {
     /// For [`Lane::Calls`] and [`Lane::Replies`].
     flights: [Flight; 2],
-    max_limit: usize,
     idle_round_trip: Option<Duration>,
     is_draining: bool,
-    next_drain: Instant,
+    drained_at: Option<Instant>,
 }
 
 impl Pacer {
-    pub(super) fn new(max_limit: usize) -> Pacer {
-        let limit = INITIAL_LIMIT.min(max_limit);
-        let flight = || Flight { limit, len: 0, batches: VecDeque::new(), filling: Batch::default() };
-        Pacer {
-            flights: [flight(), flight()],
+    /// Takes the highest limit of each lane.
+    pub(super) fn new(max_limits: [usize; 2]) -> Pacer {
+        let flight = |max_limit| Flight {
+            limit: INITIAL_LIMIT.min(max_limit),
             max_limit,
-            idle_round_trip: None,
-            is_draining: false,
-            next_drain: Instant::ZERO,
-        }
+            len: 0,
+            batches: VecDeque::new(),
+            filling: Batch::default(),
+        };
+        Pacer { flights: max_limits.map(flight), idle_round_trip: None, is_draining: false, drained_at: None }
     }
 
     pub(super) fn in_flight(&self, lane: Lane) -> usize {
@@ -141,7 +141,7 @@ impl Pacer {
     /// Starts over on a new link, which may take another route. Retransmitted batches are timed anew.
     pub(super) fn relinked(&mut self) {
         self.idle_round_trip = None;
-        self.next_drain = Instant::ZERO;
+        self.drained_at = None;
         for batch in self.flights.iter_mut().flat_map(|flight| &mut flight.batches) {
             batch.since = None;
             batch.is_ack_requested = false;
@@ -151,11 +151,17 @@ impl Pacer {
     fn update_idle_round_trip(&mut self, now: Instant, batch: Batch, round_trip: Duration) {
         if self.is_draining && batch.is_probe {
             self.is_draining = false;
-            self.next_drain = now + DRAIN_INTERVAL;
+            self.drained_at = Some(now);
             self.idle_round_trip = None;
         }
         self.idle_round_trip = Some(self.idle_round_trip.map_or(round_trip, |idle| idle.min(round_trip)));
-        self.is_draining |= round_trip > self.target_round_trip() && now >= self.next_drain;
+        // If the bytes in flight cannot explain the delay, the route has changed, and the limit is collapsing.
+        let batches = (batch.ahead + batch.len).div_ceil(MIN_BATCH) as u32;
+        let is_outdated =
+            round_trip > self.idle_round_trip.unwrap_or_default() * batches + 2 * TOLERATED_DELAY;
+        let interval = if is_outdated { DRAIN_INTERVAL.min(4 * round_trip) } else { DRAIN_INTERVAL };
+        self.is_draining |=
+            round_trip > self.target_round_trip() && self.drained_at.is_none_or(|at| now >= at + interval);
     }
 
     fn update_limit(&mut self, lane: Lane, batch: Batch, round_trip: Duration) {
@@ -163,13 +169,13 @@ impl Pacer {
         let delivered = batch.ahead + batch.len;
         // What the link delivers within the target, but at most a doubling per round trip.
         let ideal = delivered as u128 * target.as_nanos() / round_trip.max(target / 2).as_nanos();
-        let limit = &mut self.flights[lane as usize].limit;
+        let Flight { limit, max_limit, .. } = &mut self.flights[lane as usize];
         let adapted = match round_trip <= target {
             true => (ideal as usize).max(*limit),
             // One late acknowledgement says little, so the limit falls gradually.
             false => (ideal as usize).clamp(*limit - *limit / 8, *limit),
         };
-        *limit = adapted.max(MIN_LIMIT).min(self.max_limit);
+        *limit = adapted.max(MIN_LIMIT).min(*max_limit);
     }
 }
 
@@ -213,10 +219,12 @@ mod tests {
     #[test]
     fn link_stays_busy_and_its_queue_short_while_the_route_changes() {
         let now = Instant::ZERO;
-        let mut link = Link { pacer: Pacer::new(3 << 20), now, idle_at: now, end: 0, acks: VecDeque::new() };
+        let mut link =
+            Link { pacer: Pacer::new([3 << 20; 2]), now, idle_at: now, end: 0, acks: VecDeque::new() };
         for (rate, millis) in [(1.25e6, 2), (5e7, 50), (1.25e6, 2), (1.25e7, 100), (1.25e8, 0)] {
             let round_trip = Duration::from_millis(millis);
-            link.run(rate, round_trip);
+            let (share, _) = link.run(rate, round_trip);
+            assert!(share > 0.8, "{rate} B/s, {millis} ms: {share} right after the change");
             for _ in 0..3 {
                 let (share, wait) = link.run(rate, round_trip);
                 let limit = 2 * round_trip + Duration::from_millis(70);

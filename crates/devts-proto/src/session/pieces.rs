@@ -1,5 +1,6 @@
 //! Reassembles the messages that the peer's [backlog](super::backlog) has split into pieces.
 
+use super::backlog::MAX_INCOMPLETE;
 use super::receive::SessionError;
 use crate::codec::CodecError;
 use crate::config::MAX_MESSAGE;
@@ -7,18 +8,15 @@ use crate::sorted::SortedMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// Replies form fewer flows than this, and each flow has at most one incomplete message.
-pub(super) const MAX_INCOMPLETE_REPLIES: usize = 8;
-
 /// The incomplete messages of one lane, by the id of their channel or request.
 #[derive(Debug, Default)]
 pub(super) struct Pieces(SortedMap<u64, Vec<u8>>);
 
 impl Pieces {
-    /// Adds a piece other than the last. Fails if more than `max` messages are then incomplete.
-    pub(super) fn add(&mut self, id: u64, piece: &[u8], max: usize) -> Result<(), SessionError> {
+    /// Adds a piece other than the last.
+    pub(super) fn add(&mut self, id: u64, piece: &[u8]) -> Result<(), SessionError> {
         append(self.0.entry(id).or_default(), piece)?;
-        if self.0.len() > max { Err(CodecError::Invalid("piece").into()) } else { Ok(()) }
+        if self.0.len() > MAX_INCOMPLETE { Err(CodecError::Invalid("piece").into()) } else { Ok(()) }
     }
 
     /// Returns the message that ends with `last`.

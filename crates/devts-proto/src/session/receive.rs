@@ -4,7 +4,6 @@ use super::Session;
 use super::channels::{MAX_PEER_CHANNELS, MessageVerdict, OpenVerdict};
 use super::lane::Lane;
 use super::message::{MAX_BODYLESS_MESSAGE, MAX_FIELDS, Message};
-use super::pieces::MAX_INCOMPLETE_REPLIES;
 use super::requests::Admission;
 use super::snapshots::CompleteSnapshot;
 use crate::call::{Call, ChannelEnd, Outcome, StateRefusal};
@@ -233,7 +232,7 @@ impl Session {
             Message::ChannelPiece { channel, bytes } => {
                 let verdict = self.channels.check_data(channel, bytes.len(), may_overdraw);
                 if verdict == MessageVerdict::Accepted {
-                    self.channels.pieces.add(channel.0, &bytes, usize::MAX)?;
+                    self.channels.pieces.add(channel.0, &bytes)?;
                 }
                 (verdict, None)
             }
@@ -275,9 +274,7 @@ impl Session {
         out: &mut Vec<Incoming>,
     ) -> Result<(), SessionError> {
         match message {
-            Message::ReplyPiece { id, bytes } => {
-                self.reply_pieces.add(id.0, &bytes, MAX_INCOMPLETE_REPLIES)?
-            }
+            Message::ReplyPiece { id, bytes } => self.reply_pieces.add(id.0, &bytes)?,
             Message::Reply { id, outcome, body } => {
                 let body = self.reply_pieces.complete(id.0, body)?;
                 // A reply can race with a timeout or a cancellation. Whichever removes the request first

@@ -11,7 +11,8 @@ const MAX_NAME: usize = 255;
 impl State {
     /// Creates a directory and its parents, and returns its prefix.
     pub(super) fn create_directory(&mut self, path: &str) -> io::Result<String> {
-        let mut prefix = start_of("", path);
+        // A leading `./` stays, because a test that inspects the disk names a file by the path that it has used.
+        let mut prefix = start_of(if path.split('/').next() == Some(".") { "./" } else { "" }, path);
         for name in path.split(std::path::is_separator) {
             prefix = self.enter(prefix, name)?;
             self.directories.insert(prefix.clone());
@@ -42,7 +43,7 @@ impl State {
         let files = self.names.list();
         let below = files.iter().chain(&self.directories).filter_map(|path| path.strip_prefix(prefix));
         let names =
-            below.filter_map(|path| path.split('/').next()).filter(|name| !matches!(*name, "" | ".."));
+            below.filter_map(|path| path.split('/').next()).filter(|name| !matches!(*name, "" | "." | ".."));
         let mut names: Vec<String> = names.map(String::from).collect();
         names.sort_unstable();
         names.dedup();
@@ -56,7 +57,7 @@ impl State {
 
     fn enter(&self, mut prefix: String, name: &str) -> io::Result<String> {
         check_name(name)?;
-        let current = prefix.rsplit('/').nth(1).filter(|current| *current != "..");
+        let current = prefix.rsplit('/').nth(1).filter(|current| !matches!(*current, "." | ".."));
         match (name, current.map(str::len)) {
             ("" | ".", _) | ("..", Some(0)) => {}
             ("..", Some(len)) => prefix.truncate(prefix.len() - len - 1),

@@ -134,6 +134,11 @@ impl State {
         }
         if capacity == 0 {
             let old = store_waker(&mut half.writer, waker);
+            // On a long path, the next acknowledgement comes long after the queue has run empty.
+            let sent_at = half.busy_until;
+            if half.capacity() > 0 && sent_at > self.now {
+                self.put(sent_at, Event::Net(NetEvent::Writable { conn: id, half: end }));
+            }
             self.wakers_to_drop.extend(old);
             return Poll::Pending;
         }
@@ -147,6 +152,11 @@ impl State {
         self.record_write(id, end, &bytes);
         self.transmit(id, end, Segment::Bytes(bytes));
         Poll::Ready(Ok(len))
+    }
+
+    pub(super) fn wake_writer(&mut self, id: u32, end: u8) {
+        let writer = self.net.conn(id).and_then(|conn| conn.halves[usize::from(end)].writer.take());
+        self.wake(writer);
     }
 
     /// Returns the maximum segment size. On a path with limited bandwidth, data arrives in small segments, as

@@ -32,6 +32,8 @@ pub(crate) enum NetEvent {
     Retry { conn: u32, half: u8 },
     /// A lost acknowledgement is retransmitted.
     Acknowledge { conn: u32, half: u8 },
+    /// A path with limited bandwidth has sent the bytes for which a writer waits.
+    Writable { conn: u32, half: u8 },
     /// A SYN arrives or is retransmitted.
     Dial { dial: u32 },
     /// The response to a SYN arrives.
@@ -140,6 +142,7 @@ impl State {
             NetEvent::Arrive { conn, half } => self.arrive(conn, half),
             NetEvent::Retry { conn, half } => self.retry(conn, half),
             NetEvent::Acknowledge { conn, half } => self.acknowledge(conn, half),
+            NetEvent::Writable { conn, half } => self.wake_writer(conn, half),
             NetEvent::Dial { dial } => self.advance_dial(dial),
             NetEvent::Answer { dial } => self.on_dial_response(dial),
         }

@@ -34,7 +34,8 @@ use std::task::{Context, Poll, ready};
 /// both in order.
 ///
 /// Created by [`Cluster::open`](crate::Cluster::open) and [`Context::accept`](crate::Context::accept). A
-/// sender waits while `Config::engine.channel_window` is full. Sends and requests may overtake its messages.
+/// sender waits for a slow reader: see `Config::engine.channel_window`. Sends and requests may overtake the
+/// messages of a channel.
 ///
 /// # Closing and dropping
 ///
@@ -47,7 +48,8 @@ use std::task::{Context, Poll, ready};
 /// | is dropped without `close`, and its handler has failed | [`ChannelError::Remote`] | the same error |
 ///
 /// A task that panics or is cancelled therefore never looks like one that has sent everything. If a node
-/// fails, the other end gets `PeerGone` too, and the last messages may be missing.
+/// fails, the other end gets `PeerGone` too, and the last messages may be missing. A drop within the accepting
+/// handler takes effect when that handler returns.
 pub struct Channel<Up, Down> {
     end: Arc<End>,
     types: PhantomData<fn(Up) -> Down>,
@@ -109,6 +111,7 @@ impl<Up: Serialize, Down: DeserializeOwned> Channel<Up, Down> {
     /// # Errors
     ///
     /// Fails if the other end was dropped or lost without being closed, or if a message cannot be decoded.
+    /// In a turn, the opener of a channel to its own node always gets [`ChannelError::Oneself`].
     ///
     /// # Cancel safety
     ///

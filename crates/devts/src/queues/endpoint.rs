@@ -221,6 +221,10 @@ impl Endpoint {
         earlier.map_or(Ok(()), Err)
     }
 
+    pub(crate) fn is_closed_by_peer(&self) -> bool {
+        lock(&self.state).ended == Some(ChannelEnd::Closed)
+    }
+
     /// Returns whether both directions are closed.
     pub(crate) fn is_over(&self) -> bool {
         let state = lock(&self.state);

@@ -31,6 +31,10 @@ pub(super) async fn open_directory(
 ) -> Result<Option<(Journal, Recovered)>, JoinError> {
     let Some(path) = options.data.as_ref().or(options.id_directory.as_ref()) else { return Ok(None) };
     let (journal, stored) = open(runtime, path, options::owner(options), options.config.join_timeout).await?;
+    let location = runtime.disk_location(path);
+    if options.data.is_none() && (stored.state.is_some() || !stored.event_set.is_empty()) {
+        log::warn!(target: "devts", "ignoring the state in {}: to load it, use `data` instead of `keep_id`", location.display());
+    }
     // Log whether data was found. If a volume is not mounted, the node starts empty without any error, and
     // this line is the only hint.
     let found = match stored.last_boot(journal.identity().node) {
@@ -38,7 +42,7 @@ pub(super) async fn open_directory(
         0 => "none yet".to_owned(),
         boot => format!("left by the process that started at {}", format_utc(Duration::from_micros(boot))),
     };
-    log::info!(target: "devts", "data in {}: {found}", runtime.disk_location(path).display());
+    log::info!(target: "devts", "data in {}: {found}", location.display());
     Ok(Some((journal, stored)))
 }
 

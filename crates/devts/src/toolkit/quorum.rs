@@ -17,14 +17,14 @@ use std::time::Duration;
 
 impl Cluster {
     /// Sends a request to all `nodes` in parallel, and returns as soon as `quorum` of them have replied. The
-    /// result has the replies so far, each with its node, in the order of their arrival.
+    /// result has the replies so far, each with its node.
     ///
     /// The list may include this node, and a node that is listed twice counts once. Nothing is retried.
     ///
     /// The remaining requests continue in the background until their [timeout](RequestQuorum::timeout), so a write
     /// normally reaches every replica. Their outcome is not reported. A node whose outgoing buffer is still full
-    /// at that point is left out, which is logged and counted as an overload. Your store has to repair such
-    /// replicas, as it has to repair those that were down.
+    /// when this call returns is left out, which is logged and counted as an overload. Your store has to repair
+    /// such replicas, as it has to repair those that were down.
     ///
     /// # Errors
     ///

@@ -78,7 +78,7 @@ impl Pair {
     }
 
     async fn unread(&self) -> u64 {
-        self.receiver.stats().await.unwrap().queue("channels received").unwrap().held as u64
+        self.receiver.stats().await.unwrap().queue("channels received").unwrap().held
     }
 }
 
@@ -136,6 +136,39 @@ fn channels_fill_the_link_and_share_it_equally() {
         pair.totals().await
     });
     assert!(totals.iter().all(|total| (2_200_000..2_800_000).contains(total)), "{totals:?}");
+}
+
+/// A simulated connection has 256 KiB in flight, which limits it to 10 MB/s at this latency.
+#[test]
+fn one_channel_fills_a_long_link() {
+    let totals = with_pair("latency 25ms rate 8000000", [None; 2], async |pair| {
+        pair.flood(1, 64 << 10, usize::MAX).await;
+        pair.totals().await
+    });
+    assert!(totals[0] > 19_000_000, "{totals:?} in 3 s");
+}
+
+#[test]
+fn large_messages_complete_one_after_another() {
+    let totals = with_pair(TEN_MEGABITS, [None; 2], async |pair| {
+        pair.flood(8, 1 << 20, usize::MAX).await;
+        pair.totals().await
+    });
+    assert_eq!(totals.iter().sum::<usize>(), 3 << 20, "{totals:?}");
+}
+
+#[test]
+fn request_overtakes_hundreds_of_closed_uploads() {
+    with_pair(TEN_MEGABITS, [None; 2], async |pair| {
+        let mut uploads = Vec::new();
+        for _ in 0..600 {
+            let channel: Channel<Bytes, ()> = pair.sender.open(pair.receiver.id(), Read(2)).await.unwrap();
+            channel.send(vec![0; 64 << 10].into()).await.unwrap();
+            channel.close();
+            uploads.push(channel);
+        }
+        assert!(pair.slowest_request(0).await < SECOND / 5);
+    });
 }
 
 #[test]

@@ -127,6 +127,8 @@ async fn only_a_closed_byte_stream_looks_complete(runtime: ArcRuntime) {
             let mut received = Vec::new();
             assert_eq!(stream.read_to_end(&mut received).await.map_err(|error| error.kind()), expected);
             assert_eq!(received, b"hello");
+            node.sleep(Duration::from_millis(10)).await; // so that the drop has arrived too
+            assert_eq!(stream.close().await.is_ok(), expected.is_ok());
         }
     })
     .await;

@@ -76,7 +76,7 @@ impl End {
         })
     }
 
-    /// Closes the sending half. Fails if the channel was already broken.
+    /// Closes the sending half. Fails if the other end is gone without having closed its own.
     pub(super) fn close(&self) -> Result<(), ChannelError> {
         let mut outbox = self.core.outbox(); // so that another task cannot queue a message after the close
         let close = Command::ChannelClose { endpoint: self.endpoint.clone(), why: ChannelEnd::Closed };
@@ -85,8 +85,10 @@ impl End {
         drop(outbox);
         self.core.driver.queued(is_first);
         match shut {
-            Ok(()) | Err(ChannelEnd::Closed) => Ok(()),
-            Err(end) => Err(self.error(end)),
+            Err(end) if end != ChannelEnd::Closed && !self.endpoint.is_closed_by_peer() => {
+                Err(self.error(end))
+            }
+            _ => Ok(()),
         }
     }
 
