@@ -77,7 +77,7 @@ impl Pair {
         self.receiver.with(|sink, _| sink.0.iter().map(Shared::get).collect()).await.unwrap()
     }
 
-    async fn unread(&self) -> u64 {
+    async fn unread(&self) -> usize {
         self.receiver.stats().await.unwrap().queue("channels received").unwrap().held
     }
 }
@@ -179,7 +179,7 @@ fn window_that_either_node_has_configured_stays_a_limit() {
             pair.flood(1, 64 << 10, 100).await;
             pair.unread().await
         });
-        assert_eq!(unread > WINDOW as u64, windows == [None; 2], "{unread} B with {windows:?}");
+        assert_eq!(unread > WINDOW, windows == [None; 2], "{unread} B with {windows:?}");
     }
 }
 
