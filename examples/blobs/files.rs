@@ -1,4 +1,4 @@
-//! The blobs on this instance's disk. A file holds a version and then the value, and travels in that form too.
+//! The blobs on this instance's disk. A file holds a version and then the value.
 
 use devts::rt::{Disk, File};
 use devts::toolkit::unblock_disk;
@@ -24,14 +24,21 @@ pub(crate) struct Files {
     disk: Arc<dyn Disk>,
     /// Lists only durable files.
     versions: Mutex<BTreeMap<String, Version>>,
-    /// Held while a file is replaced or removed. It is apart from `versions`, so that no handler waits for an fsync.
+    /// Held while a file is replaced or removed. It is apart from `versions`, so that no handler waits for an
+    /// fsync.
     changing: Mutex<()>,
 }
 
 impl Files {
-    pub(crate) fn open(disk: Arc<dyn Disk>) -> Result<Files> {
+    pub(crate) fn new(disk: Arc<dyn Disk>) -> Files {
+        Files { disk, versions: Mutex::default(), changing: Mutex::default() }
+    }
+
+    /// Reads the versions, and removes unfinished files. This method blocks.
+    pub(crate) fn load(&self) -> Result {
+        let disk = &self.disk;
         disk.sync()?; // the previous process may have been killed after a rename
-        let mut versions = BTreeMap::new();
+        let mut versions = lock(&self.versions);
         for name in disk.list()? {
             if name.ends_with(UNFINISHED) {
                 disk.remove(&name)?;
@@ -42,7 +49,7 @@ impl Files {
                 versions.insert(key, Version::from_be_bytes(header));
             }
         }
-        Ok(Files { disk, versions: Mutex::new(versions), changing: Mutex::default() })
+        Ok(())
     }
 
     pub(crate) fn all(&self) -> BTreeMap<String, Version> {
@@ -80,7 +87,8 @@ impl Files {
         .await
     }
 
-    /// Sends a whole file. A write of the key meanwhile does not affect it, because that replaces the file.
+    /// Sends the length of a value, and then its file. A concurrent write replaces that file without changing
+    /// it.
     pub(crate) async fn send(
         &self,
         node: &Cluster,
@@ -91,6 +99,7 @@ impl Files {
         let file: Arc<dyn File> =
             unblock_disk(node, move || disk.open_read_only(&name_of(&key))).await?.into();
         let len = file.size()?;
+        to.write_all(&len.saturating_sub(HEADER as u64).to_be_bytes()).await?;
         for offset in (0..len).step_by(BLOCK) {
             let file = file.clone();
             let mut block = vec![0; BLOCK.min((len - offset) as usize)];
@@ -129,7 +138,7 @@ impl Draft {
         self.file.write_at(self.len, bytes)?;
         self.len += bytes.len() as u64;
         if self.len > HEADER as u64 + MAX_VALUE {
-            return Err(Error::msg(format!("a value has at most {MAX_VALUE} bytes")));
+            return Err(io::Error::from(io::ErrorKind::FileTooLarge).into());
         }
         Ok(self)
     }

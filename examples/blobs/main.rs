@@ -1,5 +1,5 @@
-//! `blobs`: a store that grows with its machines. Each key is kept on three of the instances, in a file of up to
-//! 200 MB. `docs/partitioned-stores.md` shows how to run several instances, and explains the design.
+//! `blobs`: a store that grows with its machines. Each key is kept on three of the instances, in a file of up
+//! to 200 MB. `docs/partitioned-stores.md` shows how to run several instances, and explains the design.
 //!
 //! ```sh
 //! cargo run --example blobs
@@ -18,7 +18,8 @@ mod tests;
 
 use axum::body::{Body, HttpBody};
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
+use axum::http::{StatusCode, header};
+use axum::response::IntoResponse;
 use axum::{Router, routing};
 use devts::process::variable;
 use devts::{Error, Process};
@@ -35,8 +36,8 @@ fn main() -> ExitCode {
     run(async |runtime| {
         let process = Process::from_env()?.with_runtime(runtime.clone());
         let address = variable("HTTP_BIND")?.unwrap_or("127.0.0.1:8080".into());
-        let listener = web::listen(&runtime, &address).await?;
         let store = Store::of(node::builder(&process)?.await?).await?;
+        let listener = web::listen(&runtime, &address).await?;
         let routes = Router::new().route("/blobs/{*key}", routing::get(get).put(put)).with_state(store);
         log::info!("serving http://{}", listener.address());
         process.run_until(web::serve(runtime, listener, routes)).await
@@ -44,21 +45,27 @@ fn main() -> ExitCode {
 }
 
 async fn put(State(store): State<Store>, Path(key): Path<String>, body: Body) -> Response<()> {
+    let limits = format!("a key has at most {MAX_KEY} bytes, and a value {MAX_VALUE}\n");
+    let too_large = (StatusCode::PAYLOAD_TOO_LARGE, limits);
     if key.len() > MAX_KEY || body.size_hint().lower() > MAX_VALUE {
-        let limits = format!("a key has at most {MAX_KEY} bytes, and a value {MAX_VALUE}\n");
-        return Err((StatusCode::PAYLOAD_TOO_LARGE, limits));
+        return Err(too_large);
     }
     let value = body.into_data_stream().map_err(io::Error::other).into_async_read();
-    store.put(key, value).await.map_err(unavailable)
+    store.put(key, value).await.map_err(|error| match error.downcast_ref().map(io::Error::kind) {
+        Some(io::ErrorKind::FileTooLarge) => too_large,
+        _ => unavailable("write", error),
+    })
 }
 
-/// If the replica fails midway, the response breaks off without its last chunk, which clients report as an error.
-async fn get(State(store): State<Store>, Path(key): Path<String>) -> Response<Body> {
-    let value = store.get(key).await.map_err(unavailable)?;
-    let value = value.ok_or((StatusCode::NOT_FOUND, "no such key\n".into()))?;
-    Ok(Body::from_stream(files::blocks(value)))
+/// If the replica fails midway, the response is shorter than its length, which clients report as an error.
+async fn get(State(store): State<Store>, Path(key): Path<String>) -> Response<impl IntoResponse> {
+    let blob = store.get(key).await.map_err(|error| unavailable("read", error))?;
+    let blob = blob.ok_or((StatusCode::NOT_FOUND, "no such key\n".into()))?;
+    Ok(([(header::CONTENT_LENGTH, blob.len)], Body::from_stream(files::blocks(blob.value))))
 }
 
-fn unavailable(error: Error) -> (StatusCode, String) {
-    (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n"))
+fn unavailable(action: &str, error: Error) -> (StatusCode, String) {
+    let text = format!("cannot {action} a blob: {error}");
+    log::warn!("{text}");
+    (StatusCode::SERVICE_UNAVAILABLE, text + "\n")
 }

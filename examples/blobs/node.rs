@@ -10,6 +10,7 @@ use futures_util::AsyncReadExt;
 use futures_util::lock::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +22,8 @@ pub(crate) const FETCH_TIMEOUT: Duration = Duration::from_secs(300);
 #[event("blobs.look-up", reply = Option<Version>)]
 pub(crate) struct LookUp(pub(crate) String);
 
-/// Makes the receiver copy a blob from the sender. The reply means that this version or a newer one is durable.
+/// Makes the receiver copy a blob from the sender. The reply means that this version or a newer one is
+/// durable.
 #[derive(Clone, Serialize, Deserialize, Event)]
 #[event("blobs.fetch")]
 pub(crate) struct Fetch(pub(crate) String, pub(crate) Version);
@@ -39,13 +41,19 @@ pub(crate) struct Blobs {
 
 /// Keys are placed by node id, so a restart with a new id would move the instance's whole share.
 pub(crate) fn builder(process: &Process) -> Result<Builder<Blobs>> {
-    let files = Arc::new(Files::open(process.disk("blobs")?)?);
+    let files = Arc::new(Files::new(process.disk("blobs")?));
     Ok(process.join(Blobs { files, fetching: BTreeMap::new() }).keep_id(process.path("id")?))
 }
 
 #[devts::node("blobs")]
 impl Node for Blobs {
     async fn joined(&mut self, cx: &mut Context<Self>) -> Result {
+        if cx.config().engine.expect == 0 {
+            return Err(Error::msg("DEVTS_EXPECT is not set: set it to the number of instances"));
+        }
+        // Only now does the lock of `keep_id` keep a second process out.
+        let files = self.files.clone();
+        cx.unblock(move || files.load()).await?;
         cx.spawn(repair::run(Cluster::clone(cx), self.files.clone()));
         Ok(())
     }
@@ -67,8 +75,8 @@ impl Node for Blobs {
             if files.version(&key) >= Some(version) {
                 return Ok(());
             }
-            let (version, value) = download(&node, holder, &key, version).await?;
-            files.write(&node, key, version, value).await
+            let blob = download(&node, holder, &key, version).await?;
+            files.write(&node, key, blob.version, blob.value).await
         };
         let copy = cx.with_timeout(FETCH_TIMEOUT, copy);
         let (reply, deferred) = cx.defer();
@@ -88,7 +96,9 @@ impl Node for Blobs {
         let files = self.files.clone();
         let node = cx.handle();
         cx.spawn(async move {
-            if let Err(error) = files.send(&node, key.clone(), stream).await {
+            if let Err(error) = files.send(&node, key.clone(), stream).await
+                && error.kind() != ErrorKind::ConnectionReset
+            {
                 log::warn!("cannot send {key:?}: {error}");
             }
         });
@@ -96,18 +106,20 @@ impl Node for Blobs {
     }
 }
 
-/// Returns the version and the value that `holder` has, which may be this node. Fails if it is before `oldest`.
-pub(crate) async fn download(
-    node: &Cluster,
-    holder: NodeId,
-    key: &str,
-    oldest: Version,
-) -> Result<(Version, ByteStream)> {
-    let mut stream = node.open(holder, Download(key.into())).await?.into_byte_stream();
-    let mut header = [0; size_of::<Version>()];
-    node.with_timeout(node.config().request_timeout, stream.read_exact(&mut header)).await??;
-    match Version::from_be_bytes(header) {
-        version if version >= oldest => Ok((version, stream)),
+pub(crate) struct Blob {
+    pub(crate) len: u64,
+    version: Version,
+    pub(crate) value: ByteStream,
+}
+
+/// Starts to read a blob from `holder`, which may be this node. Fails if its version is before `oldest`.
+pub(crate) async fn download(node: &Cluster, holder: NodeId, key: &str, oldest: Version) -> Result<Blob> {
+    let mut value = node.open(holder, Download(key.into())).await?.into_byte_stream();
+    let mut header = [0; size_of::<u64>() + size_of::<Version>()];
+    node.with_timeout(node.config().request_timeout, value.read_exact(&mut header)).await??;
+    let (len, version) = header.split_at(size_of::<u64>());
+    match Version::from_be_bytes(version.try_into()?) {
+        version if version >= oldest => Ok(Blob { len: u64::from_be_bytes(len.try_into()?), version, value }),
         _ => Err(Error::msg(format!("{key:?} has moved: retry"))),
     }
 }

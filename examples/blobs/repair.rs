@@ -1,7 +1,7 @@
 //! Moves data when instances come and go: each instance offers its blobs to their owners.
 //!
-//! An instance drops a blob only after three instances that rank higher for its key have confirmed it. The three
-//! highest holders therefore never drop theirs, however much the views differ.
+//! An instance drops a blob only after three instances that rank higher for its key have confirmed it. The
+//! three highest holders therefore never drop theirs, however much the views differ.
 
 use crate::files::{Files, Version};
 use crate::node::{FETCH_TIMEOUT, Fetch, owners};

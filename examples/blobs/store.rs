@@ -1,8 +1,7 @@
 //! Quorum reads and writes. Any instance coordinates them, whether or not it owns the key.
 
 use crate::files::{Files, Version};
-use crate::node::{Blobs, FETCH_TIMEOUT, Fetch, LookUp, download, owners};
-use devts::operations::ByteStream;
+use crate::node::{Blob, Blobs, FETCH_TIMEOUT, Fetch, LookUp, download, owners};
 use devts::{Error, NodeHandle, NodeId, Result};
 use futures_util::AsyncRead;
 use std::cmp::Reverse;
@@ -26,8 +25,8 @@ impl Store {
 
     /// Returns once a quorum of the owners have the value on disk. After an error, it may still appear.
     ///
-    /// The value goes to this instance's disk first, so that each owner fetches it at its own speed. The repair
-    /// removes that copy once all owners have theirs.
+    /// The value goes to this instance's disk first, so that each owner fetches it at its own speed. The
+    /// repair removes that copy once all owners have theirs.
     pub(crate) async fn put(&self, key: String, value: impl AsyncRead + Unpin) -> Result {
         // A write must win over the earlier ones, even if this host's clock is behind.
         let newest = self.look_up(&key).await?.into_iter().filter_map(|(_, version)| version).max();
@@ -39,7 +38,7 @@ impl Store {
         Ok(())
     }
 
-    pub(crate) async fn get(&self, key: String) -> Result<Option<ByteStream>> {
+    pub(crate) async fn get(&self, key: String) -> Result<Option<Blob>> {
         let mut found = self.look_up(&key).await?;
         // The key may be on its way to new owners, or may never have reached these.
         if found.iter().any(|(_, version)| version.is_none() || *version != found[0].1) {
@@ -49,7 +48,7 @@ impl Store {
         let Some(newest) = found[0].1 else { return Ok(None) };
         let mut outcome = Ok(None);
         for (holder, _) in found.into_iter().take_while(|(_, version)| *version == Some(newest)) {
-            outcome = download(&self.node, holder, &key, newest).await.map(|(_, value)| Some(value));
+            outcome = download(&self.node, holder, &key, newest).await.map(Some);
             if outcome.is_ok() {
                 break;
             }

@@ -81,8 +81,8 @@ async fn read_all(run: &Run<Blobs>, node: &NodeHandle<Blobs>, expected: &Expecte
     let store = Store::of(node.clone()).await?;
     for (key, numbers) in expected {
         let mut found = Vec::new();
-        let stream = store.get(key.clone()).await?;
-        stream.unwrap_or_else(|| panic!("{key} is lost")).read_to_end(&mut found).await?;
+        let blob = store.get(key.clone()).await?;
+        blob.unwrap_or_else(|| panic!("{key} is lost")).value.read_to_end(&mut found).await?;
         assert!(numbers.iter().any(|number| value(*number) == found), "{key} is wrong at {:?}", run.now());
     }
     Ok(())

@@ -1,8 +1,8 @@
 //! Lets `DEVTS_RUNTIME` (`smol` or `tokio`) choose the runtime of an example, so that one build runs on both.
 //! The default is tokio, or smol in a build without tokio.
 //!
-//! Your own program needs none of this: it chooses its runtime with a feature of devts. When you copy an example,
-//! leave out its call of `with_runtime`.
+//! Your own program needs none of this: it chooses its runtime with a feature of devts. When you copy an
+//! example, leave out its call of `with_runtime`.
 
 use devts::rt::Runtime;
 use devts::{Error, Result};

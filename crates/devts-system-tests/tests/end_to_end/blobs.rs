@@ -82,7 +82,8 @@ fn value(number: usize, len: usize) -> String {
     value
 }
 
-/// Retries at each instance in turn, as a client behind a load balancer would. Returns the body of the response.
+/// Retries at each instance in turn, as a client behind a load balancer would. Returns the body of the
+/// response.
 fn send(ports: &[u16], first: usize, request: &Request) -> String {
     let mut ports = ports.iter().cycle().skip(first % ports.len());
     let attempt = || request.clone().send(*ports.next()?).ok().filter(|response| response.status != 503);
@@ -128,4 +129,24 @@ fn blobs_survive_a_kill_an_addition_a_removal_and_a_rolling_restart() {
     (2..7).for_each(|index| cluster.remove(index).kill());
     eprintln!("{} keys, at most {} MiB per process", acknowledged.len(), cluster.peak_memory >> 20);
     assert!(cluster.peak_memory <= MAX_MEMORY);
+}
+
+#[test]
+fn second_process_leaves_the_files_of_a_running_one_alone() {
+    let directory = Directory::new("blobs-twice");
+    let start = || {
+        let mut command = Command::new(program("blobs"));
+        command.env("HTTP_BIND", "127.0.0.1:0").env("DEVTS_DATA", directory.path());
+        Process::run(Runtime::Smol, command, "blobs")
+    };
+    let mut first = start();
+    first.wait_log("serving http");
+    let upload = directory.path().join("blobs/1.part");
+    fs::write(&upload, "unfinished").unwrap();
+    let second = start();
+    second.wait_log("waiting for it to stop");
+    assert!(upload.exists());
+    first.kill();
+    second.wait_log("serving http");
+    assert!(!upload.exists());
 }
