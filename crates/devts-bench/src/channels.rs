@@ -1,6 +1,7 @@
 //! Measures channels against a plain TCP stream on the same link, and the latency of requests beside them.
 //!
-//! Both ends and the proxy that shapes the link run in this process. The nodes have the default configuration.
+//! Both ends and the proxy that shapes the link run in this process. The nodes have the default
+//! configuration.
 
 use crate::Result;
 use crate::host::Host;
@@ -133,7 +134,8 @@ impl Setup {
         Ok(devts::join(seed, sink).runtime(self.runtime.clone()).bind(bound).advertise(outer).await?)
     }
 
-    /// Returns the rate of all channels together, and the median milliseconds of a request in their direction.
+    /// Returns the rate of all channels together, and the median milliseconds of a request in their
+    /// direction.
     async fn channels(&self, count: usize) -> Result<(f64, f64)> {
         let sink = Sink::default();
         let receiver = self.join(None, sink.clone()).await?;

@@ -1,4 +1,5 @@
-//! TCP proxies that delay all bytes and may limit their rate, in each direction. They run until this process exits.
+//! TCP proxies that delay all bytes and may limit their rate, in each direction. They run until this process
+//! exits.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};

@@ -30,8 +30,8 @@ pub const MAX_CLAIMS: usize = 64;
 /// The maximum number of reports per frame, which keeps the frame below 3 KiB.
 pub const MAX_REPORTS: usize = 64;
 
-/// The default of [`Config::channel_window`]. It is not a round number, so that it differs from the windows that
-/// programs configure.
+/// The default of [`Config::channel_window`]. It is not a round number, so that it differs from the windows
+/// that programs configure.
 pub(crate) const ADAPTIVE_CHANNEL_WINDOW: usize = (4 << 20) - INITIAL_CHANNEL_WINDOW;
 /// The size with which the default window starts.
 pub(crate) const INITIAL_CHANNEL_WINDOW: usize = 256 << 10;

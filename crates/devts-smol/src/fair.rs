@@ -1,7 +1,8 @@
 //! Runs an executor's tasks without starving the main future, timers and sockets.
 //!
-//! `Executor::run` attends to those only after 200 polls, however long the polls take. It also moves tasks into a
-//! queue of its own thread, from which [`run`] cannot steal, so the adapter's own threads use [`run`] too.
+//! `Executor::run` attends to those only after 200 polls, however long the polls take. It also moves tasks
+//! into a queue of its own thread, from which [`run`] cannot steal, so the adapter's own threads use [`run`]
+//! too.
 
 use async_executor::Executor;
 use std::future::poll_fn;

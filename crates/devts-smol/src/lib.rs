@@ -107,8 +107,8 @@ impl Smol {
     }
 
     /// Creates an adapter that spawns tasks on your executor. The tasks only make progress while you run the
-    /// executor. Prefer [`Smol::block_on`] for that: beside a busy node, `Executor::run` lets its own future wait
-    /// for up to 200 polls of other tasks.
+    /// executor. Prefer [`Smol::block_on`] for that: beside a busy node, `Executor::run` lets its own future
+    /// wait for up to 200 polls of other tasks.
     ///
     /// The adapter does not keep the executor alive. When you drop the executor, its tasks are dropped and
     /// new ones do not run.

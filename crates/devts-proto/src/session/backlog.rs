@@ -1,8 +1,9 @@
-//! Holds back *bulk data*, which is channel messages and large replies, so that other messages can overtake it.
+//! Holds back *bulk data*, which is channel messages and large replies, so that other messages can overtake
+//! it.
 //!
-//! Nothing overtakes the bytes in a lane, so bulk data enters its lane only as the [`Pacer`] allows, and a large
-//! message does so in pieces. Until then it waits in a *flow*. Each flow is ordered, and the flows of a lane
-//! take turns. A channel is one flow, and so are the replies of one [`size_class`].
+//! Nothing overtakes the bytes in a lane, so bulk data enters its lane only as the [`Pacer`] allows, and a
+//! large message does so in pieces. Until then it waits in a *flow*. Each flow is ordered, and the flows of a
+//! lane take turns. A channel is one flow, and so are the replies of one [`size_class`].
 //!
 //! Only one message of each size class is incomplete at a time. Otherwise a busy link would advance all large
 //! messages and complete none in time, and the receiver would have to hold them all.
@@ -121,8 +122,8 @@ impl Flow {
         (lane.piece_len(*header, body.len()) < body.len()).then(|| size_class(body.len()))
     }
 
-    /// Writes about one batch, and returns the length of its bodies. Only its first piece may start to split a
-    /// message, because other flows may be waiting for that size class.
+    /// Writes about one batch, and returns the length of its bodies. Only its first piece may start to split
+    /// a message, because other flows may be waiting for that size class.
     fn take_turn(&mut self, lane: &mut PacedLane<'_>) -> usize {
         self.incomplete = self.incomplete.or(self.class_to_occupy(lane));
         let mut written = 0;
@@ -196,7 +197,8 @@ impl Backlog {
         }
     }
 
-    /// A flow that waits for its size class keeps its place. The flow that occupies the class is always ready.
+    /// A flow that waits for its size class keeps its place. The flow that occupies the class is always
+    /// ready.
     fn next_turn(&mut self, lane: &PacedLane<'_>) -> Option<u64> {
         let is_ready =
             |key| self.flows[key].class_to_occupy(lane).is_none_or(|class| !self.occupied.contains(&class));

@@ -142,8 +142,8 @@ impl Channels {
         self.map.is_empty()
     }
 
-    /// Returns whether the peer would refuse another channel only because it overtakes the ends of earlier ones.
-    /// `waiting` lists the channels that have messages in the backlog.
+    /// Returns whether the peer would refuse another channel only because it overtakes the ends of earlier
+    /// ones. `waiting` lists the channels that have messages in the backlog.
     pub(super) fn would_overtake_limit(&self, waiting: impl Iterator<Item = ChannelId>) -> bool {
         let open = self.map.len() - self.peer_count;
         let ended = waiting.filter(|id| id.0 & 1 == 0 && !self.map.contains_key(id)).count();

@@ -61,8 +61,8 @@ struct Limits {
 }
 
 impl Limits {
-    /// With the default settings, channels leave a quarter of the peer's receive window to calls. Replies use no
-    /// window, and are in memory anyway.
+    /// With the default settings, channels leave a quarter of the peer's receive window to calls. Replies use
+    /// no window, and are in memory anyway.
     fn pacer(self) -> Pacer {
         Pacer::new([self.session / 4 * 3, MAX_MESSAGE])
     }
@@ -216,8 +216,8 @@ impl Session {
         self.awaited = self.outgoing[Lane::Calls as usize].end();
     }
 
-    /// Returns whether to request an acknowledgement after a write. This is `true` exactly once after all calls
-    /// that a caller is waiting on have been transmitted, and whenever the pacer needs one.
+    /// Returns whether to request an acknowledgement after a write. This is `true` exactly once after all
+    /// calls that a caller is waiting on have been transmitted, and whenever the pacer needs one.
     pub(crate) fn take_ack_request(&mut self, now: Instant) -> bool {
         if !self.generations.established {
             return false;
@@ -247,7 +247,8 @@ impl Session {
         self.release(Some(now), upto, out)
     }
 
-    /// Frees acknowledged bytes. `now` is `None` after a reconnect, when their delay says nothing about the link.
+    /// Frees acknowledged bytes. `now` is `None` after a reconnect, when their delay says nothing about the
+    /// link.
     fn release(
         &mut self,
         now: Option<Instant>,

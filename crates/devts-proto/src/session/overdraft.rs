@@ -1,8 +1,9 @@
-//! Lets a channel exceed its credit while its reader keeps up, so that it can fill a link with a long round trip.
+//! Lets a channel exceed its credit while its reader keeps up, so that it can fill a link with a long round
+//! trip.
 //!
-//! A channel may overdraw by as much as its reader has consumed in about two round trips. An unread channel thus
-//! stays within its initial window, and a slow reader is sent little more. The channels of a session also share
-//! [`SESSION_LIMIT`], in case many fast readers stall at once.
+//! A channel may overdraw by as much as its reader has consumed in about two round trips. An unread channel
+//! thus stays within its initial window, and a slow reader is sent little more. The channels of a session
+//! also share [`SESSION_LIMIT`], in case many fast readers stall at once.
 //!
 //! The sender decides, because credit cannot be revoked: if receivers granted larger windows from a shared
 //! budget, idle channels would hold on to it.

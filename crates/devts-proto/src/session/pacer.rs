@@ -29,8 +29,8 @@ struct Batch {
     end: u64,
     /// The bulk bytes that were in flight ahead of it.
     ahead: usize,
-    /// Whether it has the drained link to itself. Bytes behind it would delay its acknowledgement too, because
-    /// that is requested at the end of a write.
+    /// Whether it has the drained link to itself. Bytes behind it would delay its acknowledgement too,
+    /// because that is requested at the end of a write.
     is_probe: bool,
     /// When the link first had the chance to send it.
     since: Option<Instant>,
@@ -154,14 +154,15 @@ impl Pacer {
             self.drained_at = Some(now);
             self.idle_round_trip = None;
         }
-        self.idle_round_trip = Some(self.idle_round_trip.map_or(round_trip, |idle| idle.min(round_trip)));
-        // If the bytes in flight cannot explain the delay, the route has changed, and the limit is collapsing.
+        let idle = self.idle_round_trip.map_or(round_trip, |idle| idle.min(round_trip));
+        self.idle_round_trip = Some(idle);
+        // If the bytes in flight cannot explain the delay, the route has changed, and the limit is
+        // collapsing.
         let batches = (batch.ahead + batch.len).div_ceil(MIN_BATCH) as u32;
-        let is_outdated =
-            round_trip > self.idle_round_trip.unwrap_or_default() * batches + 2 * TOLERATED_DELAY;
+        let is_outdated = round_trip > idle * batches + 2 * TOLERATED_DELAY;
         let interval = if is_outdated { DRAIN_INTERVAL.min(4 * round_trip) } else { DRAIN_INTERVAL };
-        self.is_draining |=
-            round_trip > self.target_round_trip() && self.drained_at.is_none_or(|at| now >= at + interval);
+        let is_congested = round_trip > idle + TOLERATED_DELAY;
+        self.is_draining |= is_congested && self.drained_at.is_none_or(|at| now >= at + interval);
     }
 
     fn update_limit(&mut self, lane: Lane, batch: Batch, round_trip: Duration) {

@@ -7,7 +7,7 @@ use devts_proto::rng::Rng;
 use std::time::Duration;
 
 /// After an intended change in behaviour, update this hash and run the `soak` rig with many random seeds.
-const TRANSCRIPT: u64 = 779_345_995_866_460_625;
+const TRANSCRIPT: u64 = 17_356_184_221_316_077_369;
 
 /// Runs a random workload of events, sends and requests, while links break, paths are blocked, and nodes
 /// start, leave and crash. Half of the runs use a broadcast tree, and a third use small histories.

@@ -118,8 +118,8 @@ pub(super) async fn blocking_from_a_plain_thread(runtime: ArcRuntime) {
     assert_eq!(slot.take().await, 7);
 }
 
-/// A busy node works for a millisecond and then yields. The future of `block_on` is usually the program's server,
-/// and must get its turn in between. The check counts polls, so that it holds on a slow machine too.
+/// A busy node works for a millisecond and then yields. The future of `block_on` is usually the program's
+/// server, and must get its turn in between. The check counts polls, so that it holds on a slow machine too.
 pub(super) async fn busy_task_lets_the_main_future_run(runtime: ArcRuntime) {
     const TICK: Duration = Duration::from_millis(1);
     let polls = Arc::new(AtomicUsize::new(0));

@@ -11,7 +11,8 @@ const MAX_NAME: usize = 255;
 impl State {
     /// Creates a directory and its parents, and returns its prefix.
     pub(super) fn create_directory(&mut self, path: &str) -> io::Result<String> {
-        // A leading `./` stays, because a test that inspects the disk names a file by the path that it has used.
+        // A leading `./` stays, because a test that inspects the disk names a file by the path that it has
+        // used.
         let mut prefix = start_of(if path.split('/').next() == Some(".") { "./" } else { "" }, path);
         for name in path.split(std::path::is_separator) {
             prefix = self.enter(prefix, name)?;

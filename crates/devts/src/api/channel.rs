@@ -48,8 +48,8 @@ use std::task::{Context, Poll, ready};
 /// | is dropped without `close`, and its handler has failed | [`ChannelError::Remote`] | the same error |
 ///
 /// A task that panics or is cancelled therefore never looks like one that has sent everything. If a node
-/// fails, the other end gets `PeerGone` too, and the last messages may be missing. A drop within the accepting
-/// handler takes effect when that handler returns.
+/// fails, the other end gets `PeerGone` too, and the last messages may be missing. A drop within the
+/// accepting handler takes effect when that handler returns.
 pub struct Channel<Up, Down> {
     end: Arc<End>,
     types: PhantomData<fn(Up) -> Down>,

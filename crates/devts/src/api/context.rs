@@ -257,8 +257,8 @@ impl<N> Context<N> {
     /// The type parameters are named from the opener's side: the opener sends `Up`, so this end receives `Up`
     /// and sends `Down`.
     ///
-    /// To refuse the channel, return an error from the handler, before or after this call. The opener gets it as
-    /// [`ChannelError::Remote`].
+    /// To refuse the channel, return an error from the handler, before or after this call. The opener gets it
+    /// as [`ChannelError::Remote`].
     ///
     /// # Errors
     ///

@@ -251,7 +251,7 @@ impl<'a> PendingRequest<'a> {
     }
 
     fn is_in_turn(&self) -> bool {
-        turn::current(self.core).is_some_and(|mark| !mark.concurrent)
+        turn::blocks_node(self.core)
     }
 
     fn reply(&self, reply: Option<Replied>) -> Result<Bytes, RequestError> {

@@ -1,7 +1,7 @@
 //! Connects the two ends of each channel from a node to itself.
 //!
-//! The messages pass through the driver like all others, so that they too wait until earlier events are durable.
-//! There is no credit. Instead, a message counts against its sender's queue until it has been read.
+//! The messages pass through the driver like all others, so that they too wait until earlier events are
+//! durable. There is no credit. Instead, a message counts against its sender's queue until it has been read.
 
 use crate::queues::endpoint::{Endpoint, Opening};
 use crate::queues::outbox::OVERHEAD;
@@ -10,7 +10,8 @@ use devts_proto::ChannelId;
 use devts_proto::engine::ChannelEnd;
 use devts_proto::sorted::SortedMap;
 
-/// Holds both ends of a channel or neither. Dropping an [`Opening`] breaks its end, so no end outlives the driver.
+/// Holds both ends of a channel or neither. Dropping an [`Opening`] breaks its end, so no end outlives the
+/// driver.
 #[derive(Debug, Default)]
 pub(super) struct OwnChannels(SortedMap<ChannelId, Opening>);
 

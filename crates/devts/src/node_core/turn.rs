@@ -46,6 +46,13 @@ pub(crate) fn current(core: &Core) -> Option<TurnMarker> {
     on_thread(core).filter(|mark| mark.task.is_none())
 }
 
+/// Returns whether the node's other turns have to wait while the caller waits. They do not for the handlers
+/// of a `.concurrent` app.
+#[inline]
+pub(crate) fn blocks_node(core: &Core) -> bool {
+    current(core).is_some_and(|mark| !mark.concurrent)
+}
+
 /// Returns the mark of the current thread, if it is running a handler, hook, closure or spawned task of this
 /// node.
 #[inline]

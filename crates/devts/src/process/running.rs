@@ -65,8 +65,8 @@ impl Process {
     /// To finish the requests that are in flight by then, give the server [`Process::shutdown_signal`].
     /// It then gets another 5 s, after which its future is dropped.
     ///
-    /// Put an accept loop into a function such as `async fn serve(..) -> devts::Result`. In an `async` block, an
-    /// endless `loop` has no usable return type.
+    /// Put an accept loop into a function such as `async fn serve(..) -> devts::Result`. In an `async` block,
+    /// an endless `loop` has no usable return type.
     ///
     /// Under systemd, this sends `READY=1` as soon as the process [can serve](Process::can_serve). If that
     /// takes longer than 40 s, or the program never calls this method, `READY=1` is sent anyway, so that the

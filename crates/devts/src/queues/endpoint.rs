@@ -105,8 +105,8 @@ impl Endpoint {
         }
     }
 
-    /// Creates one end of a channel from a node to itself. As between two nodes, the opener has an even id, and
-    /// the other end the next odd one.
+    /// Creates one end of a channel from a node to itself. As between two nodes, the opener has an even id,
+    /// and the other end the next odd one.
     pub(crate) fn to_itself(node: NodeId, id: ChannelId) -> Endpoint {
         Endpoint { life: None, is_opener: id.0 & 1 == 0, ..Endpoint::new(Life { node, boot: 0 }, Some(id)) }
     }

@@ -44,8 +44,8 @@ impl Place {
         self.node
     }
 
-    /// Returns the node id, which stays the same across restarts. With [`Sim::real_ids`](super::Sim::real_ids),
-    /// the node does not use it.
+    /// Returns the node id, which stays the same across restarts. With
+    /// [`Sim::real_ids`](super::Sim::real_ids), the node does not use it.
     pub fn id(&self) -> NodeId {
         id_of(self.node)
     }

@@ -337,12 +337,13 @@ impl<N: Node> Builder<N> {
         self
     }
 
-    /// Stores the node's id in this directory, so that a restart keeps it. Use it for a node that manages its own
-    /// files, and places data by node id. A node with [`Builder::data`] already keeps its id.
+    /// Stores the node's id in this directory, so that a restart keeps it. Use it for a node that manages its
+    /// own files, and places data by node id. A node with [`Builder::data`] already keeps its id.
     ///
-    /// Give the id a directory of its own, on the same volume as the files. A node that loses them then returns as
-    /// a new member. As with `data`, the directory is locked while the node runs, and the join fails if the
-    /// directory belongs to another cluster or kind, or is a copy of that of a running node.
+    /// Give the id a directory of its own, on the same volume as the files. A node that loses them then
+    /// returns as a new member. As with `data`, the directory is locked while the node runs, and the join
+    /// fails if the directory belongs to another cluster or kind, or is a copy of that of a running node.
+    /// Open your own files in the `joined` hook, so that this lock protects them from a second process too.
     ///
     /// ```no_run
     /// # async fn example(process: devts::Process, blobs: impl devts::Node) -> devts::Result {

@@ -114,7 +114,8 @@ fn complete_config(mut config: Config, security: Option<&Protection>) -> Config 
     config
 }
 
-/// A journal that only keeps the id is never written. Its task holds the directory's lock until the node stops.
+/// A journal that only keeps the id is never written. Its task holds the directory's lock until the node
+/// stops.
 fn spawn_journal(core: &Arc<Core>, journal: Journal) {
     match core.log.clone() {
         Some(log) => core.tasks.spawn(writer::run(core.clone(), log, journal)),

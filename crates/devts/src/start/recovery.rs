@@ -24,7 +24,8 @@ use std::time::Duration;
 /// With fewer stored bytes than this, a snapshot costs too little to be worth avoiding.
 const SMALL_DATA: usize = 256 << 10;
 
-/// Opens the directory of `Builder::data` or of `Builder::keep_id`. The latter holds a journal without records.
+/// Opens the directory of `Builder::data` or of `Builder::keep_id`. The latter holds a journal without
+/// records.
 pub(super) async fn open_directory(
     runtime: &Arc<dyn Runtime>,
     options: &Options,

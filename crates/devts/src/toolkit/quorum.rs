@@ -21,10 +21,10 @@ impl Cluster {
     ///
     /// The list may include this node, and a node that is listed twice counts once. Nothing is retried.
     ///
-    /// The remaining requests continue in the background until their [timeout](RequestQuorum::timeout), so a write
-    /// normally reaches every replica. Their outcome is not reported. A node whose outgoing buffer is still full
-    /// when this call returns is left out, which is logged and counted as an overload. Your store has to repair
-    /// such replicas, as it has to repair those that were down.
+    /// The remaining requests continue in the background until their [timeout](RequestQuorum::timeout), so a
+    /// write normally reaches every replica. Their outcome is not reported. A node whose outgoing buffer is
+    /// still full when this call returns is left out, which is logged and counted as an overload. Your store
+    /// has to repair such replicas, as it has to repair those that were down.
     ///
     /// # Errors
     ///
@@ -107,14 +107,14 @@ impl Round {
         RequestError::NoQuorum { quorum: self.quorum, nodes: self.nodes.len(), errors }
     }
 
-    /// The requests start in the caller's task, which keeps them in order with its other calls. They then move to
-    /// a task of their own, because dropping a request would withdraw it.
+    /// The requests start in the caller's task, which keeps them in order with its other calls. They then
+    /// move to a task of their own, because dropping a request would withdraw it.
     async fn run<E: Event + Clone>(self, event: E) -> Verdict<E> {
         let core = self.cluster.core.clone();
         if self.nodes.len() < self.quorum {
             return Err(self.no_quorum(Vec::new()));
         }
-        if self.nodes.contains(&core.node) && turn::current(&core).is_some_and(|mark| !mark.concurrent) {
+        if self.nodes.contains(&core.node) && turn::blocks_node(&core) {
             return Err(RequestError::Deadlock { to: core.node, name: E::NAME });
         }
         let (sender, verdict) = oneshot();

@@ -225,7 +225,7 @@ impl Route {
     async fn request<E: Event + Clone>(self, event: E) -> Result<E::Reply, RequestError> {
         let Target { cluster, timeout, .. } = &self.target;
         // Otherwise the mistake would show only for the keys that this node owns.
-        if self.target.is_own_kind() && turn::current(&cluster.core).is_some_and(|mark| !mark.concurrent) {
+        if self.target.is_own_kind() && turn::blocks_node(&cluster.core) {
             return Err(RequestError::Deadlock { to: cluster.id(), name: E::NAME });
         }
         let started = cluster.now();

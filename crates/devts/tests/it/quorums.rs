@@ -79,7 +79,7 @@ fn call_fails_as_soon_as_the_quorum_is_out_of_reach() {
         );
 
         let twice = node.request_quorum([ids[0]; 2], 2, Write::default()).await.unwrap_err();
-        assert!(matches!(twice, RequestError::NoQuorum { nodes: 1, .. }) && !twice.may_have_run());
+        assert!(matches!(twice, RequestError::NoQuorum { nodes: 1, .. }) && twice.is_retryable());
         assert!(!node.request_quorum(NodeId::new(7), 1, Write::default()).await.unwrap_err().may_have_run());
     });
 }

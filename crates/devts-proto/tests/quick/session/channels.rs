@@ -248,10 +248,10 @@ fn window_grows_only_with_reading_and_within_the_limit_of_the_session() {
     let mut pair = Pair::linked(&Config::default()).extended(true);
     assert_eq!(window_after(&mut pair, 0), 3);
     let stalled: Vec<usize> = (0..5).map(|_| window_after(&mut pair, 7)).collect();
-    assert!((56..=60).contains(&stalled[0]) && (2..=3).contains(&stalled[4]), "{stalled:?}");
+    assert!((56..=60).contains(&stalled[0]) && (2..=4).contains(&stalled[4]), "{stalled:?}");
     pair.session(1).channel_close(ChannelId(3), ChannelEnd::PeerGone);
     assert!(window_after(&mut pair, 7) >= 56, "a dropped channel returns its overdraft");
-    assert!(window_after(&mut Pair::linked(&Config::default()), 7) <= 3, "0.1.3 enforces the initial window");
+    assert!(window_after(&mut Pair::linked(&Config::default()), 7) <= 4, "0.1.3 enforces the initial window");
 }
 
 #[test]

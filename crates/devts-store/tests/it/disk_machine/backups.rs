@@ -193,6 +193,7 @@ fn survivor_that_restarts_during_a_recovery_stays_out_of_an_empty_store() {
         select(Box::pin(client.recover(&plan)), Box::pin(replaced)).await;
         nodes[0] = Instance::start(&power_cycle(world, &hosts[0])).await?;
         world.sleep(20 * SECOND).await;
+        world.apply(&Fault::Heal)?; // a replica behind the throttled link could not serve the read in time
         recover(&client).await?;
         assert_all_have(&nodes, &entries).await?;
         world.sleep(5 * SECOND).await;

@@ -69,13 +69,13 @@ fn disk_error_ends_a_transfer_at_once_and_the_next_one_completes() {
         world.sleep(10 * SECOND).await;
         assert!(has_spooled_files(&hosts[3]));
         // The receiver has nothing to write to its journal until it learns of a new term.
-        hosts[3].disk().fail_next_sync();
         let sender = hosts[leader(world, &nodes).await].id();
         for voter in hosts[..3].iter().filter(|host| host.id() != sender) {
             world.apply(&Fault::partition(sender, voter.id()))?;
         }
         while logs::count("the store's disk failed") == 0 {
-            world.sleep(SECOND).await;
+            hosts[3].disk().fail_next_sync(); // repeatedly, since the fsync of another file may come first
+            world.sleep(Duration::from_micros(100)).await;
         }
         // The first transfer alone would need another 30 s.
         let sent = logs::count("sending the state");

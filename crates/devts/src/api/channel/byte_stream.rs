@@ -12,8 +12,8 @@ use std::task::{Context, Poll, ready};
 const MAX_WRITE: usize = 64 << 10;
 
 impl Channel<Bytes, Bytes> {
-    /// Turns this end into a stream of bytes, for `copy`, compression and other code that expects `AsyncRead` or
-    /// `AsyncWrite`. The other end may be a [`ByteStream`] too, or remain a channel.
+    /// Turns this end into a stream of bytes, for `copy`, compression and other code that expects `AsyncRead`
+    /// or `AsyncWrite`. The other end may be a [`ByteStream`] too, or remain a channel.
     ///
     /// # Examples
     ///
@@ -41,17 +41,19 @@ impl Channel<Bytes, Bytes> {
 /// It implements `AsyncRead` and `AsyncWrite` of `futures-io`, which smol uses, and those of tokio with the
 /// feature `tokio`. Each write is one message, so wrap the stream in a `BufWriter` for many small writes.
 ///
-/// **End your writes with `close`,** which tokio calls `shutdown`. Only then does the reader see the end of the
-/// stream. If the writer is dropped instead, the reader gets all bytes and then `ConnectionReset`, so that it
-/// cannot mistake an interrupted transfer for a complete one.
+/// **End your writes with `close`,** which tokio calls `shutdown`. Only then does the reader see the end of
+/// the stream. If the writer is dropped instead, the reader gets all bytes and then `ConnectionReset`, so
+/// that it cannot mistake an interrupted transfer for a complete one.
 ///
 /// Neither `flush` nor `close` waits for the reader. To know that the bytes have arrived, read a response.
-/// Each [`io::Error`] contains a [`ChannelError`].
+/// Each [`io::Error`] contains a [`ChannelError`]. Use the stream in a task: in a handler, a write fails
+/// instead of waiting once the window is full.
 pub struct ByteStream {
     channel: Channel<Bytes, Bytes>,
     /// The rest of the last message.
     unread: bytes::Bytes,
-    /// A read that has failed keeps failing. Skipping an undecodable message would leave a hole in the stream.
+    /// A read that has failed keeps failing. Skipping an undecodable message would leave a hole in the
+    /// stream.
     failure: Option<ChannelError>,
     /// The key of the writer's waker, which is freed with the channel.
     writer: Option<u64>,

@@ -35,17 +35,11 @@ impl End {
         _ = self.endpoint.own_failure.set(text);
     }
 
-    /// Returns whether waiting would block the node. Handlers of a `.concurrent` app may wait, because other
-    /// handlers keep running.
-    fn is_in_turn(&self) -> bool {
-        turn::current(&self.core).is_some_and(|mark| !mark.concurrent)
-    }
-
     pub(super) fn poll_capacity(&self, wait: (&mut Option<u64>, &Waker)) -> Poll<Result<(), ChannelError>> {
         match self.endpoint.poll_capacity(self.core.config.engine.initial_channel_window(), Some(wait)) {
             Ok(()) => Poll::Ready(Ok(())),
             Err(Some(end)) => Poll::Ready(Err(self.error(end))),
-            Err(None) if self.is_in_turn() => {
+            Err(None) if turn::blocks_node(&self.core) => {
                 self.core.counted().channels_full += 1;
                 Poll::Ready(Err(ChannelError::Full))
             }
@@ -58,7 +52,7 @@ impl End {
 
     /// Takes the next encoded message, and returns its credit.
     pub(super) fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, ChannelError>> {
-        if self.endpoint.is_to_itself() && self.endpoint.is_opener && self.is_in_turn() {
+        if self.endpoint.is_to_itself() && self.endpoint.is_opener && turn::blocks_node(&self.core) {
             return Poll::Ready(Err(ChannelError::Oneself));
         }
         let Poll::Ready(next) = self.endpoint.poll_next(cx) else {

@@ -141,7 +141,8 @@ impl fmt::Display for ChannelError {
             ChannelError::NoHandler { peer } => {
                 write!(
                     f,
-                    "node {peer} did not accept the channel: its handler for the event must call `cx.accept`"
+                    "node {peer} did not accept the channel: it needs a handler for the event, which must call \
+                     `cx.accept`"
                 )
             }
             ChannelError::PeerGone { peer } => {

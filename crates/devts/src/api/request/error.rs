@@ -182,6 +182,9 @@ impl RequestError {
     /// Returns `true` if the handler did not run, and retrying the same call may succeed.
     pub fn is_retryable(&self) -> bool {
         use RequestError::{Busy, Full, NoMemberOfKind, NotMember, Unreachable};
+        if let RequestError::NoQuorum { errors, .. } = self {
+            return !self.may_have_run() && errors.iter().all(RequestError::is_retryable);
+        }
         matches!(
             self,
             Busy { .. } | Full { .. } | NotMember { .. } | NoMemberOfKind { .. } | Unreachable { .. }
@@ -270,12 +273,23 @@ impl fmt::Display for RequestError {
                 )
             }
             RequestError::Stopped => f.write_str(error::STOPPED),
-            RequestError::NoQuorum { quorum, nodes, errors } => {
-                write!(f, "cannot get a quorum of {quorum} from a list of {nodes} distinct nodes")?;
-                errors.iter().try_for_each(|error| write!(f, "; {error}"))
-            }
+            RequestError::NoQuorum { quorum, nodes, errors } => no_quorum(f, *quorum, *nodes, errors),
         }
     }
+}
+
+fn no_quorum(
+    f: &mut fmt::Formatter<'_>,
+    quorum: usize,
+    nodes: usize,
+    errors: &[RequestError],
+) -> fmt::Result {
+    write!(f, "cannot reach a quorum of {quorum}, because ")?;
+    if nodes < quorum {
+        return write!(f, "the number of distinct nodes is {nodes}");
+    }
+    write!(f, "{} of {nodes} requests failed", errors.len())?;
+    errors.iter().try_for_each(|error| write!(f, "; {error}"))
 }
 
 impl StdError for RequestError {
