@@ -8,7 +8,8 @@ use std::sync::LazyLock;
 use std::time::SystemTime;
 use std::{env, fs};
 
-const ADVICE: &str = "run `cargo test --workspace --no-run` first, with the profile of this test";
+const ADVICE: &str = "run `cargo test --workspace --no-run` and `cargo build --workspace --examples` first, \
+                      with the profile of this test";
 
 /// Returns the path of an example that was built with the same profile as the running program.
 ///

@@ -132,6 +132,7 @@ fn blobs_survive_a_kill_an_addition_a_removal_and_a_rolling_restart() {
 }
 
 #[test]
+#[ignore = "needs `cargo build --workspace --examples`"]
 fn second_process_leaves_the_files_of_a_running_one_alone() {
     let directory = Directory::new("blobs-twice");
     let start = || {
