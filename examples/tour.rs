@@ -135,9 +135,7 @@ async fn tour() -> Result<bool> {
     let second = second_runtime.name();
     match first == second {
         false => say(format_args!("Two nodes on {first} and one on {second}, in one cluster over TCP.\n")),
-        true => say(format_args!(
-            "Three nodes in one cluster over TCP, all on {first}, the only runtime built in.\n"
-        )),
+        true => say(format_args!("Three nodes in one cluster over TCP, all on {first}.\n")),
     }
 
     let ann = devts::join((), Notebook::default()).runtime(first_runtime.clone()).await?;

@@ -21,7 +21,6 @@ pub(crate) const SUBCOMMAND: &str = "channels";
 
 static MESSAGE: [u8; 64 << 10] = [7; 64 << 10];
 const WARM_UP: Duration = Duration::from_secs(2);
-const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The megabits per second and the round trip in milliseconds, or `None` for loopback without a proxy.
 type Link = Option<(u32, u64)>;
@@ -152,7 +151,8 @@ impl Setup {
                 let start = Instant::now();
                 sender.request(receiver.id(), Ping).timeout(Duration::from_secs(60)).await?;
                 millis.push(start.elapsed().as_secs_f64() * 1e3);
-                sender.sleep(REQUEST_INTERVAL).await;
+                // With a fixed pause, all requests would hit the same phase between two acknowledgements.
+                sender.sleep(Duration::from_millis(millis.len() as u64 * 61 % 157)).await;
             }
             Result::<_>::Ok(Spread::of(millis.into_iter()).median)
         };

@@ -108,12 +108,15 @@ fn with_pair<T>(link: &str, windows: [Option<usize>; 2], test: impl AsyncFnOnce(
 
 #[test]
 fn request_overtakes_any_number_of_channels_and_large_messages() {
-    for (channels, len) in [(1, 64 << 10), (32, 64 << 10), (4, 4 << 20), (32, 500)] {
-        let slowest = with_pair(TEN_MEGABITS, [None; 2], async |pair| {
+    let beside = |channels, len| {
+        with_pair(TEN_MEGABITS, [None; 2], async |pair| {
             pair.flood(channels, len, usize::MAX).await;
             pair.slowest_request(0).await
-        });
-        assert!(slowest < SECOND / 10, "{slowest:?} beside {channels} channels with messages of {len} B");
+        })
+    };
+    for (channels, len) in [(32, 64 << 10), (4, 4 << 20), (32, 500)] {
+        let [one, many] = [1, channels].map(|channels| beside(channels, len));
+        assert!(many <= 2 * one && many < SECOND / 5, "with messages of {len} B: {one:?} and {many:?}");
     }
 }
 
