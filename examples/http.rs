@@ -15,7 +15,7 @@ use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, put};
 use axum::{Router, extract::rejection::PathRejection};
-use devts::{Error, Member, ctrl_c};
+use devts::{Member, ctrl_c};
 use devts_examples::{argument, kept, meet, run, web};
 use devts_nodes::page::{Page, same_site, this_machine};
 use devts_nodes::{Kv, KvError, KvHandle, WriteError};
@@ -37,8 +37,7 @@ fn main() -> ExitCode {
         let http_port: u16 = argument(2, "HTTP_PORT")?;
         let stop = ctrl_c();
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, http_port));
-        let listen_error = |error| Error::msg(format!("cannot listen on {address}: {error}"));
-        let listener = runtime.transport().listen(address).await.map_err(listen_error)?;
+        let listener = web::listen(&runtime, &address.to_string()).await?;
         let http_port = listener.address().port();
         let metrics = PrometheusBuilder::new().install_recorder()?; // before `join`, to miss no metrics
         let directory = std::env::args().nth(3);

@@ -3,12 +3,13 @@
 //!
 //! Nothing overtakes the bytes in a lane, so bulk data enters its lane only as the [`Pacer`] allows, and a
 //! large message does so in pieces. Until then it waits in a *flow*. Each flow is ordered, and the flows of a
-//! lane take turns. A channel is one flow, and so are the replies of one [`size_class`].
+//! lane are served round-robin. A channel is one flow, and so are the replies of one [`size_class`].
 //!
 //! Only one message of each size class is incomplete at a time. Otherwise a busy link would advance all large
 //! messages and complete none in time, and the receiver would have to hold them all.
 //!
-//! The credit of a channel bounds its flow. Waiting replies cost the peer its credit for further calls.
+//! The credit of a channel bounds its flow. While too many replies wait, the peer gets no further credit for
+//! calls.
 //!
 //! Invariant: while a flow exists, its lane has unacknowledged bytes. Their acknowledgement resumes the flow,
 //! and a session with empty lanes has no backlog.
@@ -24,7 +25,8 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// A channel message up to this size need not wait for the turns of other flows.
+/// A channel message up to this size may exceed the pacer's limit by half, so that an interactive channel
+/// does not wait for a whole round of bulk transfers.
 const SMALL_MESSAGE: usize = 1024;
 
 /// The most messages of a lane that are incomplete at once. Receivers enforce it.
@@ -124,7 +126,7 @@ impl Flow {
 
     /// Writes about one batch, and returns the length of its bodies. Only its first piece may start to split
     /// a message, because other flows may be waiting for that size class.
-    fn take_turn(&mut self, lane: &mut PacedLane<'_>) -> usize {
+    fn write_batch(&mut self, lane: &mut PacedLane<'_>) -> usize {
         self.incomplete = self.incomplete.or(self.class_to_occupy(lane));
         let mut written = 0;
         let mut bodies = 0;
@@ -151,8 +153,8 @@ pub(super) struct Backlog {
     flows: SortedMap<u64, Flow>,
     /// The size classes of the incomplete messages.
     occupied: Vec<u32>,
-    /// The keys of `flows`, in the order of their turns.
-    turns: VecDeque<u64>,
+    /// The keys of `flows`, in round-robin order.
+    schedule: VecDeque<u64>,
     bytes: usize,
 }
 
@@ -163,7 +165,7 @@ impl Backlog {
 
     /// Returns the channels that have waiting messages.
     pub(super) fn channels(&self) -> impl Iterator<Item = ChannelId> {
-        self.turns.iter().map(|key| ChannelId(*key))
+        self.schedule.iter().map(|key| ChannelId(*key))
     }
 
     pub(super) fn send(&mut self, mut lane: PacedLane<'_>, header: Header, body: &[u8]) {
@@ -173,7 +175,7 @@ impl Backlog {
                 lane.write(header, body, true);
                 return;
             }
-            self.turns.push_back(key);
+            self.schedule.push_back(key);
         }
         self.flows.entry(key).or_default().messages.push_back((header, Bytes::copy_from_slice(body)));
         self.bytes += body.len();
@@ -183,26 +185,26 @@ impl Backlog {
     /// Moves messages into the lane while it has capacity.
     pub(super) fn resume(&mut self, mut lane: PacedLane<'_>) {
         while lane.pacer.has_capacity(lane.lane)
-            && let Some(key) = self.next_turn(&lane)
+            && let Some(key) = self.next_flow(&lane)
         {
-            let flow = self.flows.get_mut(&key).expect("only existing flows take turns");
+            let flow = self.flows.get_mut(&key).expect("only existing flows are scheduled");
             self.occupied.retain(|class| Some(*class) != flow.incomplete);
-            self.bytes -= flow.take_turn(&mut lane);
+            self.bytes -= flow.write_batch(&mut lane);
             self.occupied.extend(flow.incomplete);
             if flow.messages.is_empty() {
                 self.flows.remove(&key);
             } else {
-                self.turns.push_back(key);
+                self.schedule.push_back(key);
             }
         }
     }
 
     /// A flow that waits for its size class keeps its place. The flow that occupies the class is always
     /// ready.
-    fn next_turn(&mut self, lane: &PacedLane<'_>) -> Option<u64> {
+    fn next_flow(&mut self, lane: &PacedLane<'_>) -> Option<u64> {
         let is_ready =
             |key| self.flows[key].class_to_occupy(lane).is_none_or(|class| !self.occupied.contains(&class));
-        self.turns.remove(self.turns.iter().position(is_ready)?)
+        self.schedule.remove(self.schedule.iter().position(is_ready)?)
     }
 
     /// Drops the messages of a channel that the peer no longer reads.
@@ -210,7 +212,7 @@ impl Backlog {
         if let Some(flow) = self.flows.remove(&channel.0) {
             self.bytes -= flow.messages.iter().map(|(_, body)| body.len()).sum::<usize>();
             self.occupied.retain(|class| Some(*class) != flow.incomplete);
-            self.turns.retain(|key| *key != channel.0);
+            self.schedule.retain(|key| *key != channel.0);
         }
     }
 }

@@ -138,7 +138,7 @@ impl Pacer {
         }
     }
 
-    /// Starts over on a new link, which may take another route. Retransmitted batches are timed anew.
+    /// Discards all timings after a reconnect, because the new link may take another route.
     pub(super) fn relinked(&mut self) {
         self.idle_round_trip = None;
         self.drained_at = None;
@@ -156,8 +156,9 @@ impl Pacer {
         }
         let idle = self.idle_round_trip.map_or(round_trip, |idle| idle.min(round_trip));
         self.idle_round_trip = Some(idle);
-        // If the bytes in flight cannot explain the delay, the route has changed, and the limit is
-        // collapsing.
+        // A probe has at least `MIN_BATCH` bytes, so that many bytes add at most `idle` of queueing delay. A
+        // longer delay means that `idle` is outdated. Drain early then, or the limit would stay at its
+        // minimum.
         let batches = (batch.ahead + batch.len).div_ceil(MIN_BATCH) as u32;
         let is_outdated = round_trip > idle * batches + 2 * TOLERATED_DELAY;
         let interval = if is_outdated { DRAIN_INTERVAL.min(4 * round_trip) } else { DRAIN_INTERVAL };

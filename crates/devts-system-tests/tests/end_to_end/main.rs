@@ -1,7 +1,7 @@
 //! Runs the examples as real processes on smol and tokio in one cluster, with ordinary and hostile input.
 //!
-//! The examples belong to other packages. `cargo test --workspace --no-run` builds them, except that those with
-//! tests of their own need `cargo build --workspace --examples`.
+//! The examples belong to other packages. `cargo test --workspace --no-run` builds them, except that those
+//! with tests of their own need `cargo build --workspace --examples`.
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 

@@ -85,7 +85,8 @@ impl<Up: Serialize, Down: DeserializeOwned> Channel<Up, Down> {
         self.queue(&message)
     }
 
-    fn queue(&self, message: &Up) -> Result<(), ChannelError> {
+    /// `message` is an `Up`, or a borrowed value with the same encoding.
+    fn queue(&self, message: &impl Serialize) -> Result<(), ChannelError> {
         let End { core, endpoint, .. } = &*self.end;
         let mut outbox = core.outbox();
         let body = outbox.encode(message).map_err(|error| ChannelError::new(error.into(), endpoint.peer))?;

@@ -146,6 +146,12 @@ impl Driver {
                 self.calls.channels.on_failure(peer, channel, text)
             }
             Output::ChannelClosed { peer, channel, why } => self.calls.channels.on_closed(peer, channel, why),
+            output => self.deliver_state_transfer(now, output),
+        }
+    }
+
+    fn deliver_state_transfer(&mut self, now: Instant, output: Output) {
+        match output {
             Output::StateAsked { from, ask: request_id, vector, merge } => {
                 let deadline = now + self.core.config.donor_timeout;
                 self.state_requests.add(deadline, from, request_id);

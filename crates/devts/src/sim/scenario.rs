@@ -207,7 +207,7 @@ impl<N: Node> Sim<N> {
         self.set_cluster(SimCluster::of_processes(&self.world, count, start))
     }
 
-    /// Lets nodes choose their ids as in production: at random, and anew at each start unless they use
+    /// Lets nodes choose their ids as in production: each start takes a new random id, unless they use
     /// [`Builder::data`] or [`Builder::keep_id`]. Call it if your nodes place data or keep state by node id.
     ///
     /// By default, `n1` always has the id 1, which is easier to read but hides a dependence on stable ids.

@@ -34,7 +34,8 @@ pub(super) async fn open_directory(
     let (journal, stored) = open(runtime, path, options::owner(options), options.config.join_timeout).await?;
     let location = runtime.disk_location(path);
     if options.data.is_none() && (stored.state.is_some() || !stored.event_set.is_empty()) {
-        log::warn!(target: "devts", "ignoring the state in {}: to load it, use `data` instead of `keep_id`", location.display());
+        let advice = "to load it, use `data` instead of `keep_id`";
+        log::warn!(target: "devts", "ignoring the state in {}: {advice}", location.display());
     }
     // Log whether data was found. If a volume is not mounted, the node starts empty without any error, and
     // this line is the only hint.

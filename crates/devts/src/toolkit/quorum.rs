@@ -40,12 +40,13 @@ impl Cluster {
     /// # Examples
     ///
     /// ```
+    /// # use devts::{Cluster, NodeId};
     /// # use serde::{Deserialize, Serialize};
     /// #[derive(Clone, Serialize, Deserialize, devts::Event)]
     /// #[event("notes.version", reply = u64)]
     /// struct Version(String);
     ///
-    /// async fn newest(node: &devts::Cluster, replicas: [devts::NodeId; 3], key: &str) -> devts::Result<u64> {
+    /// async fn newest(node: &Cluster, replicas: [NodeId; 3], key: &str) -> devts::Result<u64> {
     ///     let replies = node.request_quorum(replicas, 2, Version(key.into())).await?;
     ///     Ok(replies.into_iter().map(|(_node, version)| version).max().unwrap_or(0))
     /// }

@@ -23,7 +23,7 @@ enum Open {
     Ignore,
     Refuse,
     Echo,
-    /// This and the following ones first send a greeting.
+    /// For this and the later variants, the handler first sends two messages.
     Close,
     Drop,
     Fail,

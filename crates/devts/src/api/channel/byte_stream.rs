@@ -3,6 +3,7 @@
 use super::{Channel, ChannelError};
 use crate::message::bytes::Bytes;
 use futures_io::{AsyncRead, AsyncWrite};
+use serde::{Serialize, Serializer};
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
@@ -20,9 +21,10 @@ impl Channel<Bytes, Bytes> {
     /// ```
     /// # #[derive(serde::Serialize, serde::Deserialize, devts::Event)]
     /// # #[event("upload")] struct Upload;
+    /// use devts::{Cluster, NodeId, Result};
     /// use futures_util::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, copy};
     ///
-    /// async fn upload(node: &devts::Cluster, to: devts::NodeId, file: impl AsyncRead) -> devts::Result<String> {
+    /// async fn upload(node: &Cluster, to: NodeId, file: impl AsyncRead) -> Result<String> {
     ///     let mut stream = node.open(to, Upload).await?.into_byte_stream();
     ///     copy(file, &mut stream).await?;
     ///     stream.close().await?;
@@ -76,6 +78,15 @@ impl ByteStream {
     }
 }
 
+/// Has the encoding of [`Bytes`], so that a write goes to the outbox without an intermediate copy.
+struct BorrowedBytes<'a>(&'a [u8]);
+
+impl Serialize for BorrowedBytes<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self.0)
+    }
+}
+
 fn io_error(error: ChannelError) -> io::Error {
     let kind = match error {
         ChannelError::PeerGone { .. } => ErrorKind::ConnectionReset,
@@ -102,7 +113,7 @@ impl AsyncWrite for ByteStream {
         ready!(channel.end.poll_capacity((writer, cx.waker()))).map_err(io_error)?;
         // Half of the limit leaves space for the length prefix.
         let len = bytes.len().min(MAX_WRITE).min(channel.end.core.config.engine.max_message.div_ceil(2));
-        channel.queue(&Bytes::from(&bytes[..len])).map_err(io_error)?;
+        channel.queue(&BorrowedBytes(&bytes[..len])).map_err(io_error)?;
         Poll::Ready(Ok(len))
     }
 
