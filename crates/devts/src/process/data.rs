@@ -44,6 +44,16 @@ impl Drop for TemporaryDirectory {
     }
 }
 
+impl Settings {
+    fn data_setting(&self) -> &'static str {
+        if self.has_variables { env::DATA } else { "the data directory (`Process::with_data`)" }
+    }
+
+    fn data_error(&self, problem: String) -> EnvError {
+        EnvError::new(env::DATA, problem).naming(self.data_setting())
+    }
+}
+
 impl Process {
     /// Creates a process for a test: it runs alone on loopback, and keeps its data in a temporary directory.
     ///
@@ -94,7 +104,7 @@ impl Process {
         if name.as_os_str().is_empty() || !is_inside {
             let problem =
                 format!("cannot hold {name:?}: give `Process::path` a plain name such as \"store\"");
-            return Err(EnvError::new(env::DATA, problem));
+            return Err(lock(&self.0.state).settings.data_error(problem));
         }
         Ok(self.data_dir()?.join(name))
     }
@@ -117,12 +127,13 @@ impl Process {
             if state.settings.has_variables {
                 problem += &format!(". To run a single instance instead, unset {}", env::SEEDS);
             }
-            return Err(EnvError::new(env::DATA, problem));
+            return Err(state.settings.data_error(problem));
         }
         let directory = state.settings.data.insert(LOCAL_DATA.into()).clone();
+        let setting = state.settings.data_setting();
         drop(state);
         let absolute = std::path::absolute(&directory).unwrap_or_else(|_| directory.clone());
-        log::info!(target: "devts", "{} is not set: keeping data in {}", env::DATA, absolute.display());
+        log::info!(target: "devts", "{setting} is not set: keeping data in {}", absolute.display());
         Ok(directory)
     }
 

@@ -26,6 +26,8 @@ pub(super) const CERTIFICATE_FILES: [&str; 3] = ["DEVTS_CA_FILE", "DEVTS_CERT_FI
 #[derive(Debug)]
 pub struct EnvError {
     variable: String,
+    /// What the message calls the setting instead, if the process is configured in code.
+    setting: Option<&'static str>,
     problem: String,
     source: Option<Box<dyn StdError + Send + Sync>>,
 }
@@ -38,7 +40,11 @@ impl EnvError {
             problem =
                 format!("is {HIDDEN}, which looks like a key: check that the value is in the right variable");
         }
-        EnvError { variable: variable.into(), problem, source: None }
+        EnvError { variable: variable.into(), setting: None, problem, source: None }
+    }
+
+    pub(super) fn naming(self, setting: &'static str) -> EnvError {
+        EnvError { setting: Some(setting), ..self }
     }
 
     /// Returns the name of the variable.
@@ -49,7 +55,7 @@ impl EnvError {
 
 impl fmt::Display for EnvError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.variable, self.problem)
+        write!(f, "{} {}", self.setting.unwrap_or(&self.variable), self.problem)
     }
 }
 
@@ -146,7 +152,11 @@ fn load(set: &[(&str, String)]) -> Result<Protection, EnvError> {
 
     match set {
         [(KEY_FILE, path)] => {
-            Ok(Keyring::from_file(path).map_err(|error| unusable(KEY_FILE, "cannot be used", error))?.into())
+            let problem = match looks_secret(path) {
+                true => format!("cannot be used (a key itself belongs in {KEYS})"),
+                false => "cannot be used".into(),
+            };
+            Ok(Keyring::from_file(path).map_err(|error| unusable(KEY_FILE, &problem, error))?.into())
         }
         [(KEYS, keys)] => {
             Ok(keys.parse::<Keyring>().map_err(|error| unusable(KEYS, "cannot be used", error))?.into())

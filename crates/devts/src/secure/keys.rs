@@ -19,6 +19,8 @@ const DIGITS: usize = 64;
 const CHECKSUM_DIGITS: usize = 8;
 /// The maximum number of keys in a keyring. A rotation needs two.
 const MAX_KEYS: usize = 16;
+/// 32 random bytes have about 30 different values.
+const MIN_DISTINCT_BYTES: usize = 16;
 
 /// A secret shared by all nodes of a cluster.
 ///
@@ -48,6 +50,17 @@ impl Key {
         }
     }
 
+    /// Detects text, also padded or cut to size, and placeholders such as `[7; 32]`. Fewer than one in a
+    /// billion random keys look like that.
+    fn is_guessable(&self) -> bool {
+        let is_printable = |letter: char| !letter.is_control() || letter.is_ascii_whitespace();
+        let text = String::from_utf8_lossy(&self.0);
+        let text = text.strip_suffix(char::REPLACEMENT_CHARACTER).unwrap_or(&text).trim_matches('\0');
+        let is_text =
+            text.chars().all(|letter| is_printable(letter) && letter != char::REPLACEMENT_CHARACTER);
+        is_text || (0..=u8::MAX).filter(|byte| self.0.contains(byte)).count() < MIN_DISTINCT_BYTES
+    }
+
     fn checksum(&self) -> String {
         format!("{:08x}", crc32c::crc32c(&self.0))
     }
@@ -68,8 +81,9 @@ impl fmt::Display for Key {
 /// [`Process::from_env`](crate::Process::from_env) reads it from `DEVTS_KEY_FILE` or `DEVTS_KEYS`. For keys
 /// from another source, pass it to [`Builder::security`](crate::Builder::security).
 ///
-/// Generate a key with `devts keygen` or [`Keyring::generate`]. In a key file, keys are separated by commas,
-/// spaces or line breaks, and `#` starts a comment.
+/// Generate a key with `devts keygen` or [`Keyring::generate`], or make one from your own random bytes with
+/// [`Keyring::encode_key`]. In a key file, keys are separated by commas, spaces or line breaks, and `#`
+/// starts a comment.
 ///
 /// # Key rotation
 ///
@@ -158,6 +172,36 @@ impl Keyring {
         Ok(key.to_string())
     }
 
+    /// Makes a key from 32 random bytes that your program already manages, and returns it in text form.
+    ///
+    /// Parse the text into a keyring, pass it to [`Keyring::replace`], or save it for the `devts` command.
+    /// The same bytes give the same key in every release.
+    ///
+    /// **Never pass a password, or the hash of one.** A single recorded handshake would allow an offline
+    /// dictionary attack. If the bytes also serve another purpose, derive separate ones with HKDF.
+    ///
+    /// ```
+    /// use devts::security::{KeyError, Keyring};
+    ///
+    /// fn keyring(secret: [u8; 32]) -> Result<Keyring, KeyError> {
+    ///     Keyring::encode_key(secret)?.parse()
+    /// }
+    /// assert!(keyring(*b"correct horse battery staple 123").is_err());
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails if the bytes are text, or repeat a few values. The hash of a password cannot be detected.
+    pub fn encode_key(bytes: [u8; 32]) -> Result<String, KeyError> {
+        let key = Key(bytes);
+        if key.is_guessable() {
+            let why = "they are text or a pattern, and a key must be random. Decode hex or base64 first, and \
+                       never use a password";
+            return Err(KeyError::new("these bytes".into(), why));
+        }
+        Ok(key.to_string())
+    }
+
     /// Replaces all keys with those in `keys`.
     ///
     /// Nodes that joined with this keyring, or a clone of it, switch within a second. Links that were
@@ -217,7 +261,7 @@ fn read(path: &Path) -> Result<Vec<Key>, KeyError> {
     let from = || format!("the key file {}", path.display());
     let bytes = std::fs::read(path).map_err(|source| {
         if looks_secret(&path.to_string_lossy()) {
-            let why = "the path looks like a key: save the key in a file, or put it in DEVTS_KEYS";
+            let why = "the path looks like a key: save the key in a file, and give the path of that file";
             return KeyError::new(format!("the key file {HIDDEN}"), why);
         }
         KeyError { source: Some(source), ..KeyError::new(from(), "it cannot be read") }
@@ -356,6 +400,34 @@ mod tests {
             let error = parse(&text, || "keys".into()).err().expect(expected).to_string();
             assert!(error.contains(expected), "{error}");
             assert!(!error.contains(&good[PREFIX.len()..][..8]), "the error leaks the key: {error}");
+        }
+    }
+
+    #[test]
+    fn random_bytes_become_the_key_unchanged() {
+        let mut state = 1_u64;
+        for _ in 0..1000 {
+            let bytes = std::array::from_fn(|_| {
+                state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                state.to_be_bytes()[0]
+            });
+            let keys: Keyring = Keyring::encode_key(bytes).unwrap().parse().unwrap();
+            assert!(keys.keys().1 == [Key(bytes)]);
+        }
+    }
+
+    #[test]
+    fn passwords_and_placeholders_do_not_become_keys() {
+        let fitted = |text: &str| std::array::from_fn(|at| text.as_bytes().get(at).copied().unwrap_or(0));
+        let texts = [
+            "",
+            "The quick brown fox jumps!\r\n",
+            "0123456789abcdef0123456789ABCDEF",
+            "xсъешьжеещёэтихмягких",
+        ];
+        for bytes in texts.map(fitted).into_iter().chain([[0xAB; 32]]) {
+            let error = Keyring::encode_key(bytes).unwrap_err().to_string();
+            assert!(error.contains("must be random"), "{error}");
         }
     }
 
