@@ -54,19 +54,22 @@
 //! long as a quorum of its voters can reach each other. Calls are retried through leader elections until they
 //! [time out](StoreHandle::within), and [`StoreError`] says whether a failed write may have been applied.
 //!
-//! # Where to start
+//! # The items by task
 //!
-//! | To | Use |
-//! |---|---|
-//! | replicate your own state | [`Machine`], [`StoreHandle::apply`] |
-//! | replicate a storage engine, such as SQLite | [`DiskMachine`], [`StoreHandle::barrier`] |
-//! | apply a command at a later time | [`At::timers`] |
-//! | read, write and compare-and-swap keys | [`StoreHandle::get`], [`StoreHandle::put`], [`Put::if_version`] |
-//! | run a task on one node at a time | [`StoreHandle::lease`], [`LeaseBuilder::spawn`] |
-//! | run a cron job on one node | [`LeaseBuilder::schedule`] |
-//! | use a store from a script, or from a node of another kind | [`RemoteStore`] |
-//! | follow or move the leadership | [`StoreHandle::watch_leader`], [`StoreHandle::take_leadership`] |
-//! | inspect the cluster | [`status()`], [`leases()`] |
+//! | To | Start with | Related types |
+//! |---|---|---|
+//! | run a store | [`Store`], [`StoreHandle`] | [`StoreError`] |
+//! | replicate a state in memory | [`Machine`], [`StoreHandle::apply`] | [`At`] |
+//! | replicate a storage engine | [`DiskMachine`], [`StoreHandle::barrier`] | [`Snapshot`], [`OnDisk`] |
+//! | test a state machine | [`Check`], and `kit` with the feature `sim` | |
+//! | apply a command later | [`At::timers`] | [`Timers`], [`TimerError`] |
+//! | read, write and watch keys | [`StoreHandle::get`], [`StoreHandle::put`] | [`Put`], [`Versioned`], [`Change`] |
+//! | run a task on one node at a time | [`StoreHandle::lease`] | [`LeaseBuilder`], [`Lease`] |
+//! | run a cron job on one node | [`LeaseBuilder::schedule`] | [`Schedule`], [`Due`], [`Missed`], [`Retry`], [`ScheduleError`] |
+//! | list leases and cron runs | [`leases()`] | [`Leases`], [`LeaseInfo`], [`Runs`], [`CurrentRun`], [`RunRecord`], [`RunOutcome`], [`Stamp`] |
+//! | find the leader and the voters | [`StoreHandle::leader`], [`StoreHandle::voters`] | [`Leader`], [`Voter`] |
+//! | check the health of a store | [`StoreHandle::local_status`], [`status()`] | [`Status`], [`ReplicaStatus`], [`Availability`] |
+//! | use a store from a script | [`RemoteStore`] | [`RemoteChanges`], [`RemoteChange`] |
 //!
 //! `devts-nodes` builds job queues, streams and backups on this crate, and re-exports it as
 //! `devts_nodes::store`. The log targets of a store start with that path, whichever crate you depend on.
@@ -82,6 +85,7 @@
 //! | `docs/store-guarantees.md` | What a store guarantees |
 //! | `docs/recipes.md` | Code for common tasks |
 //! | `docs/leadership.md` | Voters and the leader |
+//! | `docs/embedding.md` | A store inside your library, and moving from openraft |
 //! | `docs/operating.md` | Running a store in production |
 //! | `docs/bugs.md` | Recovering from a bug in a state machine |
 //! | `docs/backups.md` | Backups, restores and recovery |
@@ -139,6 +143,7 @@ pub use remote::RemoteStore;
 pub use status::leader::Leader;
 #[doc(hidden)]
 pub use status::leases_of;
+pub use status::voter::Voter;
 pub use status::{Availability, LeaseInfo, Leases, ReplicaStatus, Status, leases, status};
 pub use storage::map::Versioned;
 pub use support::attempt::retry::Retry;

@@ -4,7 +4,9 @@
 //! membership, failure detection, ordered delivery, backpressure, and transferring state to nodes that join
 //! later. The same node runs on tokio, on smol, and in a deterministic simulator.
 //!
-//! For ready-made sessions, rate limits, job queues, a replicated map and leases, see
+//! **To build a replicated data store on Raft, start with [`devts-store`](https://docs.rs/devts-store).** You
+//! write its state machine, in memory or in a storage engine, and it runs as a node of this crate. For
+//! ready-made sessions, rate limits, job queues and a replicated map, see
 //! [`devts-nodes`](https://docs.rs/devts-nodes).
 //!
 //! # Example
@@ -89,6 +91,7 @@
 //! | define an event | [`#[derive(Event)]`](macro@Event) |
 //! | define a node and its handlers | [`#[devts::node]`](macro@node), [`Node`], [`Context`] |
 //! | start nodes and join a cluster, configured by the environment | [`Process`], [`Builder`] |
+//! | embed devts in a library, configured in code | [`Process::new`] |
 //! | start a single node without a `Process` | [`join`] |
 //! | run across several hosts | [`Process::from_env`], [`security`] |
 //! | send events and list members | [`Cluster`] |
@@ -159,6 +162,26 @@
 //! | `metrics` | Export of each node's counters and gauges through the `metrics` crate. |
 //! | `tracing` | Spans for handlers and requests, and distributed traces. See [`traces`]. |
 //! | `anyhow` | Conversion of [`Error`] into `anyhow::Error` with `?`. |
+//!
+//! # Log targets
+//!
+//! | Target | Topics |
+//! |---|---|
+//! | `devts` | Starting, readiness, stopping, addresses and disks |
+//! | `devts::membership` | Instances that join, leave or fail, with the causes. Single nodes appear at the `debug` level |
+//! | `devts::transport` | Keys, certificates and connections |
+//! | `devts::node` | State transfer, slow handlers, gaps, and messages that could not be delivered or handled |
+//! | `devts::bounds` | Limits that are 80 % full |
+//! | `devts::sessions`, `devts::kv` | Sessions, and the map |
+//! | `devts::hub` | Rate limits |
+//! | `devts::parts`, `devts_nodes::presence` | Topics and presence, and the member-owned state of your own nodes |
+//! | `devts_nodes::store` | Stores, leases and schedules, also if you use `devts-store` directly |
+//! | `devts_nodes::queue`, `devts_nodes::streams` | Jobs, and streams |
+//! | `devts_nodes::backup` | Nodes that a backup omits, or contains only in part |
+//! | `devts_nodes::page` | Visitors that the live page has refused, and its generated token |
+//!
+//! Some lines have the path of a module as their target, such as `devts_nodes::store::server::election`, so
+//! filter by prefix.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -237,6 +260,20 @@ pub mod closures {
 /// Events use the compact postcard format by default, in which any change to the fields requires a new
 /// version. With the `cbor` feature, events and state can use CBOR instead, which allows fields to be added
 /// and removed. See [`Event`](trait@Event#schema-changes).
+///
+/// # Types that do not round-trip
+///
+/// Even with CBOR, devts rejects these values:
+///
+/// - `Some(None)`
+/// - An `i128` inside `flatten`, `untagged` or `tag`
+/// - A value that omits a field which has no `#[serde(default)]`
+///
+/// A state that could not be restored is never written to disk. The node logs the reason and keeps the events
+/// in its write-ahead log instead.
+///
+/// Channel messages and `info` values are not checked. If they omit a field during serialization, make sure
+/// that the field's default equals the omitted value.
 pub mod codecs {
     #[cfg(feature = "cbor")]
     pub use crate::message::cbor::Cbor;
@@ -315,6 +352,11 @@ pub mod operations {
 ///
 /// The first two use TLS 1.3 and require the `tls` feature. [`Builder::admit`] can further restrict which
 /// nodes may connect.
+///
+/// The key exchange is either the post-quantum hybrid of X25519 and ML-KEM-768, or plain X25519. With a
+/// shared key, both ends derive an Ed25519 key pair from it using HKDF-SHA256, sign the handshake with the
+/// private key, and present the public key as a raw public key (RFC 7250). If you disable the `tls` feature,
+/// only plaintext connections are available.
 pub mod security {
     pub use crate::config::NoSecurity;
     pub use crate::secure::Protection;
@@ -339,8 +381,10 @@ pub use compat::*;
 pub mod __private {
     pub use crate::api::precompiled::{AnyContext, Precompiled, UntypedContext};
     pub use crate::api::returned::{Fallible, Other, Returned};
+    pub use crate::api::setting::Setting;
     pub use crate::diagnostics::stats::histogram::Histogram;
     pub use crate::queues::overload::{Overload, Waiting};
+    pub use crate::start::single::wait_for_unlisted_peers;
     pub use crate::sync::erased::ErasedFuture;
     pub use crate::sync::scope::Scope;
     pub use crate::toolkit::requests::is_leaving;

@@ -104,8 +104,7 @@ fn describe_absent((number, address): (usize, &Option<SocketAddr>)) -> Value {
 /// Responds to `/status`.
 pub(crate) async fn own_status(State(database): State<Database>) -> Response {
     let node = database.node();
-    let own = status(node).await.into_iter().find(|(id, _)| *id == node.id());
-    let own = own.ok_or_else(|| unavailable("the instance is stopping"))?.1.map_err(unavailable)?;
+    let own = database.local_status().await.map_err(unavailable)?;
     let replica = own.replica.unwrap_or_default();
     let availability = own.availability.unwrap_or_default();
     let leader = database.leader().map(|leader| leader.member);

@@ -133,6 +133,24 @@ impl ServicesBuilder {
         self
     }
 
+    /// Sets whether the instance may become a voter, in place of `DEVTS_VOTE`. See [`Builder::vote`].
+    pub fn vote(mut self, is_allowed: bool) -> Self {
+        self.settings.vote = Some(is_allowed);
+        self
+    }
+
+    /// Sets the zone of the instance, in place of `DEVTS_ZONE`. See [`Builder::zone`].
+    pub fn zone(mut self, name: impl Into<String>) -> Self {
+        self.settings.zone = Some(name.into());
+        self
+    }
+
+    /// Skips these commands, in addition to those in `DEVTS_SKIP`. See [`Builder::skip_commands`].
+    pub fn skip_commands(mut self, ids: impl IntoIterator<Item = u64>) -> Self {
+        self.settings.skip.extend(ids);
+        self
+    }
+
     /// Sets what the instance does when it cannot reach a majority. See [`Builder::on_minority`].
     pub fn on_minority(self, what: OnMinority) -> Self {
         // One node is enough, because `Process::run_until` stops the others with it.

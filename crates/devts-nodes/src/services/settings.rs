@@ -13,6 +13,9 @@ pub(super) struct Settings {
     pub(super) expect: Option<usize>,
     pub(super) bootstrap: Option<bool>,
     pub(super) start_alone: Option<bool>,
+    pub(super) vote: Option<bool>,
+    pub(super) zone: Option<String>,
+    pub(super) skip: Vec<u64>,
     pub(super) kv: KvConfig,
 }
 
@@ -28,6 +31,9 @@ impl Settings {
         let builder = set(builder, Builder::timeout, self.join_timeout);
         let builder = set(builder, Builder::expect, self.expect);
         let builder = set(builder, Builder::bootstrap, self.bootstrap);
+        let builder = set(builder, Builder::vote, self.vote);
+        let builder = set(builder, Builder::zone, self.zone.clone());
+        let builder = builder.skip_commands(self.skip.clone());
         set(builder, Builder::start_alone, self.start_alone)
     }
 }

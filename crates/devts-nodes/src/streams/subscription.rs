@@ -4,6 +4,7 @@ use super::bound::Bound;
 use super::cursor::Cursor;
 use super::handle::Streams;
 use super::mirror::{Reader, Step};
+use devts::__private::Setting;
 use devts::toolkit::warn_throttled;
 use futures_channel::oneshot;
 use futures_util::future::BoxFuture;
@@ -21,12 +22,6 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 const CATCH_UP_TIME: Duration = Duration::from_secs(1);
 /// After this many entries in a row a subscriber yields, so that catching up does not starve other tasks.
 const BURST: u32 = 16;
-/// A restore of all volumes looks like a restart to the store, so the cursors of clients are its only trace.
-/// They cannot be trusted, which leaves the decision to the operator.
-const ROLLED_BACK: &str = "a subscriber has a cursor that the streams have not reached. If all disks were \
-    restored from volume snapshots, cursors repeat, and clients that return later can skip messages without \
-    `Lagged`: stop all instances, remove their subdirectory `streams`, and start them without \
-    `DEVTS_BOOTSTRAP=never`. Otherwise, a client has made the cursor up";
 
 /// Makes a message from the name of its stream and its payload.
 pub(super) type Decoder<T> = fn(&str, &[u8]) -> devts::Result<T>;
@@ -115,7 +110,16 @@ async fn next_alarm(streams: Streams, cursor: Cursor) -> Alarm {
     node.sleep(CATCH_UP_TIME).await;
     let is_ahead = streams.mirror.position().is_some_and(|position| position.precedes(cursor));
     if is_ahead && read_present(streams.clone()).await.is_ok_and(|present| present.precedes(cursor)) {
-        warn_throttled(node, module_path!(), "rolled back", ROLLED_BACK);
+        // A restore of all volumes looks like a restart to the store, so the cursors of clients are its only
+        // trace. They cannot be trusted, which leaves the decision to the operator.
+        let text = format!(
+            "a subscriber has a cursor that the streams have not reached. If all disks were restored from volume \
+             snapshots, cursors repeat, and clients that return later can skip messages without `Lagged`: stop \
+             all instances, remove their subdirectory `streams`, and start them without {}. Otherwise, a client \
+             has made the cursor up",
+            Setting::NoBootstrap.name_on(node)
+        );
+        warn_throttled(node, module_path!(), "rolled back", text);
         return Alarm::CursorDoesNotExist;
     }
     node.sleep(HEARTBEAT_INTERVAL - CATCH_UP_TIME).await;

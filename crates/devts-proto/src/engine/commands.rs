@@ -39,6 +39,12 @@ impl Engine {
         self.join.founding.alone_at = Some(at);
     }
 
+    /// Lets this node found a cluster without an election, because all its seeds lead to itself.
+    #[doc(hidden)]
+    pub fn found_at_once(&mut self) {
+        self.join.founding.skips_election = true;
+    }
+
     /// Announces that this node is leaving, and closes all links.
     pub fn leave(&mut self, now: Instant) {
         self.set_now(now);

@@ -13,6 +13,7 @@ pub(crate) mod lease_builder;
 pub(crate) mod node;
 pub(crate) mod put;
 pub(crate) mod schedule;
+mod status;
 #[cfg(test)]
 mod tests;
 pub(super) mod timers;

@@ -6,6 +6,7 @@
 mod disk_machine;
 mod machine;
 mod reads;
+mod status;
 mod succession;
 mod writes;
 

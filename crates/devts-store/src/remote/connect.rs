@@ -3,6 +3,7 @@
 use super::route::{Replicas, Route};
 use super::{DEFAULT_TIMEOUT, RemoteStore};
 use devts::__private::ErasedFuture;
+use devts::__private::Setting;
 use devts::errors::JoinError;
 use devts::handlers::Gap;
 use devts::{Cluster, Context, Error, Node, Process, Result};
@@ -60,7 +61,8 @@ impl RemoteStore {
     #[inline(never)]
     fn join_and_wait<'a>(process: &'a Process, kind: &'a str) -> ErasedFuture<'a, Result<RemoteStore>> {
         ErasedFuture::new(async move {
-            let guest = process.join_as_guest(Script).timeout(TIMEOUT).await.map_err(explain)?;
+            let joined = process.join_as_guest(Script).timeout(TIMEOUT).await;
+            let guest = joined.map_err(|error| explain(error, process))?;
             let cluster = Cluster::clone(&guest);
             // A program that connects for each request would otherwise fill the cluster with guests.
             let (in_use, dropped) = oneshot::channel();
@@ -76,12 +78,13 @@ impl RemoteStore {
 }
 
 /// Replaces the advice for a member, which is to found a cluster.
-fn explain(error: JoinError) -> Error {
+fn explain(error: JoinError, process: &Process) -> Error {
     match error {
         JoinError::NobodyAnswered { seeds, after } => Error::msg(format!(
             "cannot connect to the service: no instance responded at {} within {after:?}. Check that the \
-             service is running, and that DEVTS_SEEDS lists the addresses of its cluster ports",
-            seeds.join(", ")
+             service is running, and that {} has the addresses of its cluster ports",
+            seeds.join(", "),
+            Setting::Seeds.name_in(process)
         )),
         error => error.into(),
     }
@@ -96,7 +99,9 @@ async fn wait_for_store(guest: &Cluster, kind: &str) -> Result {
                 Some(named) => {
                     format!("The store has a name, so pass {:?} to `RemoteStore::connect`", named.kind)
                 }
-                None => "Check that DEVTS_SEEDS leads to the service that runs it".into(),
+                None => {
+                    format!("Check that {} leads to the service that runs it", Setting::Seeds.name_on(guest))
+                }
             };
             let text = format!(
                 "cannot connect to the store: no member of the cluster has the kind `{kind}`. {advice}"

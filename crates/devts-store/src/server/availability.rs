@@ -11,6 +11,7 @@ use crate::rules::health::Verdict;
 use crate::status::Availability;
 use crate::storage::record::DiskId;
 use crate::support::logging::log_line;
+use devts::__private::Setting;
 use log::Level;
 use std::time::Duration;
 
@@ -97,14 +98,17 @@ impl Member {
         let members = &self.known.members;
         let (voter, problem) = self.replica.voters().voters.into_iter().find_map(|disk| {
             if members.never_votes(disk) {
+                let setting = Setting::NoVote.name_on(cx);
                 Some((
                     disk,
-                    "still votes despite DEVTS_VOTE=never. Start an instance that can take over its vote",
+                    format!("still votes despite {setting}. Start an instance that can take over its vote"),
                 ))
             } else {
                 let is_running = disk == self.known.me || members.node(disk).is_some();
                 let is_unplaced = has_zones && is_running && members.zone(disk).is_none();
-                is_unplaced.then_some((disk, "has no zone, unlike other instances. Set DEVTS_ZONE there"))
+                let setting = Setting::Zone.name_on(cx);
+                is_unplaced
+                    .then(|| (disk, format!("has no zone, unlike other instances. Set {setting} there")))
             }
         })?;
         Some(format!("{} {problem}", self.name(voter, cx)))

@@ -15,16 +15,13 @@ use crate::rules::initial_state::{Obstacle, Offers};
 use crate::storage::journal::JournalState;
 use crate::storage::record::{DiskId, DurableState};
 use crate::support::logging::log_line;
+use devts::__private::Setting;
 use devts::toolkit::format_size;
 use log::Level;
 use std::collections::BTreeSet;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::membership";
 
-const FORBIDDEN: &str = "no instance has the store's data, and an empty store is forbidden by \
-    DEVTS_BOOTSTRAP=never or DEVTS_START_ALONE. Start the instances that have the data, or restore a backup. \
-    If this release adds the store, as a first `Streams::start` does, or if it should start empty, deploy once \
-    without the variable";
 const AWAITS_IMPORT: &str = "the databases to import differ, and one of their instances is missing. Start it, or \
     restart all instances to found the store without it";
 const AWAITS_DATA: &str = "the instance that has a backup or a database to import is missing. Start it, or \
@@ -65,13 +62,20 @@ impl Known {
         Offers(self.members.blank(self.me).into_iter().map(offer).collect())
     }
 
-    fn describe(&self, obstacle: Obstacle, offers: &Offers) -> String {
+    fn describe(&self, obstacle: Obstacle, offers: &Offers, cx: &Cx) -> String {
+        let no_bootstrap = Setting::NoBootstrap.name_on(cx);
         match obstacle {
-            Obstacle::Forbidden => FORBIDDEN.into(),
+            Obstacle::Forbidden => format!(
+                "no instance has the store's data, and an empty store is forbidden by {no_bootstrap} or {}. Start \
+                 the instances that have the data, or restore a backup. If this release adds the store, as a \
+                 first `Streams::start` does, or if it should start empty, deploy once without that setting",
+                Setting::StartAlone.name_on(cx)
+            ),
             Obstacle::DataOnNonVoter(disk) => format!(
                 "{} has a backup or a database to import, but it is a non-voter and cannot found the store. Move \
-                 the data to an instance without DEVTS_VOTE=never, and restart both",
-                self.name(disk)
+                 the data to an instance without {}, and restart both",
+                self.name(disk),
+                Setting::NoVote.name_on(cx)
             ),
             Obstacle::ImportsDiffer => {
                 let describe = |(disk, offer): (&DiskId, &Placement)| {
@@ -84,7 +88,7 @@ impl Known {
                 };
                 format!(
                     "cannot found the store, because the databases to import differ: {}. To choose one, set \
-                     DEVTS_BOOTSTRAP=never on all other instances, and not on the one that has it",
+                     {no_bootstrap} on all other instances, and not on the one that has it",
                     Vec::from_iter(offers.imports().map(describe)).join(", ")
                 )
             }
@@ -225,7 +229,7 @@ impl Server {
         let nodes = offers.0.len();
         match offers.obstacle() {
             _ if blank.known.members.knows_store() => None,
-            Some(Obstacle::ImportsDiffer) => Some(blank.known.describe(Obstacle::ImportsDiffer, &offers)),
+            Some(Obstacle::ImportsDiffer) => Some(blank.known.describe(Obstacle::ImportsDiffer, &offers, cx)),
             _ if nodes < blank.seen.with_differing_imports => Some(AWAITS_IMPORT.into()),
             _ => (InitialData::of(offers.0.keys()) < blank.seen.best).then(|| AWAITS_DATA.into()),
         }
@@ -243,7 +247,7 @@ impl Server {
                     cx,
                     Level::Error,
                     LOG_TARGET,
-                    blank.known.describe(Obstacle::ImportsDiffer, &offers),
+                    blank.known.describe(Obstacle::ImportsDiffer, &offers, cx),
                 );
             }
             seen.with_differing_imports = seen.with_differing_imports.max(offers.0.len());
@@ -274,7 +278,7 @@ impl Server {
         let found = blank.iter().filter(|disk| !known.members.never_votes(**disk)).count();
         let offers = known.offers(&self.common, cx);
         if let Some(obstacle) = offers.obstacle() {
-            return known.describe(obstacle, &offers);
+            return known.describe(obstacle, &offers, cx);
         }
         if has_backup {
             return match cx.expected().saturating_sub(found) {
@@ -288,7 +292,11 @@ impl Server {
                 blank.len()
             );
         }
-        let note = if found < blank.len() { ". Non-voters (DEVTS_VOTE=never) do not count" } else { "" };
+        let note = if found < blank.len() {
+            format!(". Non-voters ({}) do not count", Setting::NoVote.name_on(cx))
+        } else {
+            String::new()
+        };
         format!(
             "the first start of a store waits for {} nodes with empty directories, and has found {found}{note}",
             cx.expected()

@@ -32,6 +32,7 @@ use crate::storage::progress::Remembered;
 use crate::storage::record::{DiskId, DurableState};
 use crate::support::logging::{log_line, warn_throttled, with_store_name};
 use crate::support::sync::lock;
+use devts::__private::{Setting, wait_for_unlisted_peers};
 use devts::Error;
 use devts::handlers::Reply;
 use devts::toolkit::unblock_disk;
@@ -53,10 +54,10 @@ impl Server {
     pub(crate) fn start<'a>(&'a mut self, cx: &'a mut Cx) -> BoxFuture<'a, devts::Result> {
         Box::pin(async move {
             if cx.expected() == 0 {
-                return Err(Error::msg(with_store_name(
-                    cx,
-                    "a `Store` needs to know its number of voters: set `DEVTS_EXPECT`, or add `.expect(3)` to `join`",
-                )));
+                let setting = Setting::Expect.name_on(cx);
+                let text =
+                    format!("a `Store` needs to know its number of voters: set {setting}, usually to 3");
+                return Err(Error::msg(with_store_name(cx, text)));
             }
             self.common.leader_feed = LeaderFeed::of(cx);
             // The id of a new disk depends on the machine's files, so they are opened first.
@@ -70,6 +71,9 @@ impl Server {
             self.on_opened(opened, cx).map_err(|why| Error::msg(with_store_name(cx, why)))?;
             self.check_for_original(cx).await?;
             self.check_for_unused_backups(cx).await?;
+            if self.phase.member().is_none() {
+                wait_for_unlisted_peers(cx).await; // they may have the store of a lost disk
+            }
             if cx.expected() == 1 {
                 // A single node has no peers to wait for, so it can bootstrap and lead before the first tick.
                 self.review_membership(cx);

@@ -9,6 +9,7 @@ use crate::lease_state::ledger;
 use crate::lease_state::runs::Runs;
 use crate::raft::replica::Replica;
 use crate::raft::timer::ELECTION;
+use crate::status::voter::Voter;
 use crate::status::{Availability, LeaseInfo, ReplicaStatus, Status};
 use crate::storage::map::LEASES;
 use crate::support::logging::warn_throttled;
@@ -77,6 +78,18 @@ impl Server {
         });
         let replica = Some(self.replica_status(cx));
         Status { leases: leases.collect(), availability, replica, ..self.status_without_leases(cx.now()) }
+    }
+
+    pub(crate) fn voters(&self, cx: &Cx) -> Vec<Voter> {
+        let known = self.phase.known();
+        let view = cx.view();
+        let describe = |disk| {
+            let node = if disk == known.me { Some(cx.id()) } else { known.members.node(disk) };
+            let member = node.and_then(|node| view.member(node)).cloned();
+            let address = member.as_ref().map(|member| member.address).or(known.members.last_address(disk));
+            Voter { disk, member, address }
+        };
+        self.phase.replica().into_iter().flat_map(|replica| replica.voters().voters).map(describe).collect()
     }
 
     fn replica_status(&self, cx: &Cx) -> ReplicaStatus {

@@ -166,7 +166,7 @@ impl Member {
         if self.serves_as_leader() && self.succession.is_none() {
             Some(Attempt::Leads)
         } else if !cx.may_vote() {
-            invalid("this node is a non-voter (DEVTS_VOTE=never), and must not lead")
+            invalid("this node is a non-voter, and must not lead")
         } else if !self.replica.is_voter(self.known.me) {
             invalid("this node is a spare, so choose one of the voters to lead")
         } else if cx.is_draining() {

@@ -3,6 +3,7 @@
 
 pub(crate) mod leader;
 pub(crate) mod overview;
+pub(crate) mod voter;
 
 use crate::lease_state::runs::Runs;
 use crate::machine::erased::is_store_kind;
@@ -45,6 +46,13 @@ pub struct Status {
     pub availability: Option<Availability>,
     /// The condition of the node's own replica. `None` only from a node before 0.1.3.
     pub replica: Option<ReplicaStatus>,
+}
+
+impl Status {
+    /// Fills in [`LeaseInfo::runs`] from the outcomes by lease name.
+    pub(crate) fn add_runs(&mut self, mut runs: BTreeMap<String, Runs>) {
+        self.leases.iter_mut().for_each(|lease| lease.runs = runs.remove(&lease.name));
+    }
 }
 
 /// The condition of one replica. See [`Status::replica`].
@@ -144,7 +152,8 @@ pub fn status_rank(status: &Status) -> (Option<u64>, u64) {
 
 /// Queries the status of every store node in the cluster. The result is empty if the cluster has no store.
 ///
-/// A node that does not respond within 2 s is listed with an error.
+/// A node that does not respond within 2 s is listed with an error. For the status of this node alone,
+/// [`StoreHandle::local_status`](crate::StoreHandle::local_status) waits for no peer.
 ///
 /// # Examples
 ///
@@ -190,8 +199,7 @@ fn status_of(
     ErasedFuture::new(async move {
         let mut status = cluster.request(node, StatusRequest {}).timeout(timeout).await?;
         if status.leases.iter().any(|lease| lease.next_run.is_some()) {
-            let mut runs = cluster.request(node, RunsRequest {}).timeout(timeout).await?;
-            status.leases.iter_mut().for_each(|lease| lease.runs = runs.remove(&lease.name));
+            status.add_runs(cluster.request(node, RunsRequest {}).timeout(timeout).await?);
         }
         Ok(status)
     })

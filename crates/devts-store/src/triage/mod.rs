@@ -69,7 +69,7 @@ impl Triage {
         };
         format!(
             "If every node fails at this command, either deploy a binary that can apply it, or give it up: \
-             restart every instance with DEVTS_SKIP={}. {copy}",
+             restart every instance with DEVTS_SKIP={}. In code, that is `skip_commands`. {copy}",
             self.skips.setting_with(suspect.id)
         )
     }

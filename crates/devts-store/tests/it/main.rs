@@ -15,6 +15,7 @@ mod data_loss;
 mod disk_machine;
 mod disks;
 mod elections;
+mod embedding;
 mod failed_listing;
 mod faults;
 mod feeds;

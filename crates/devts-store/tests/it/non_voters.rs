@@ -113,7 +113,7 @@ fn voter_that_becomes_a_non_voter_keeps_its_vote_until_a_spare_takes_it() {
         world.sleep(5 * SECOND).await;
         assert_eq!(voters(&stores).await, [0, 1, 2]);
         let problem = own_status(&stores[1]).await.availability.unwrap().problem.unwrap();
-        assert!(problem.contains("still votes despite DEVTS_VOTE=never"), "{problem}");
+        assert!(problem.contains("still votes despite `vote(false)`"), "{problem}");
         stores.push(start_with(&hosts[3], "", 3, "store").await?);
         world.sleep(5 * SECOND).await;
         assert_eq!(voters(&stores).await, [1, 2, 3]);

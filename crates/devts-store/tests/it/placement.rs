@@ -51,8 +51,7 @@ pub(crate) fn more_hosts(world: &World, hosts: &[sim::Machine], count: usize) ->
 }
 
 pub(crate) async fn own_status<M: Machine>(store: &StoreHandle<M>) -> Status {
-    let mut all = status(store.node()).await.into_iter();
-    all.find(|(id, _)| *id == store.node().id()).unwrap().1.unwrap()
+    store.local_status().await.unwrap()
 }
 
 /// Returns the indexes of the nodes that are voters.

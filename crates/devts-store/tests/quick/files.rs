@@ -57,7 +57,7 @@ fn misuse_and_exceeded_limits_return_specific_errors() -> Result {
     let directory = Directory::new("store-mistakes");
     devts::block_on(async {
         let without = devts::join((), Store::open(&directory.0)?).await.unwrap_err();
-        assert!(text(without).contains("add `.expect(3)`"));
+        assert!(text(without).contains("set `expect`"));
 
         let node = start(&directory.0).await?;
         let second = start(&directory.0).timeout(Duration::from_secs(8)).await.unwrap_err();

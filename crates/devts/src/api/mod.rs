@@ -22,6 +22,7 @@ pub(crate) mod request;
 pub(crate) mod returned;
 pub(crate) mod run;
 pub(crate) mod send;
+pub(crate) mod setting;
 pub(crate) mod shutdown;
 pub(crate) mod state_hooks;
 pub(crate) mod state_type;

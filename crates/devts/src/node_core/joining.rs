@@ -8,6 +8,7 @@ use crate::sync::oneshot::Sender;
 use devts_proto::NodeId;
 use devts_proto::sorted::SortedMap;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
@@ -21,8 +22,12 @@ pub(crate) struct StoreSettings {
     pub(crate) may_bootstrap: bool,
     pub(crate) may_vote: bool,
     pub(crate) zone: Option<String>,
-    /// The ids in `DEVTS_SKIP`.
+    /// The ids of the commands to skip.
     pub(crate) skip: Vec<u64>,
+    /// Whether the process was configured from variables, so that messages name them.
+    pub(crate) has_variables: bool,
+    /// If the process has founded its cluster at once: the time that an election would have taken.
+    pub(crate) skipped_election: Option<Range<Duration>>,
 }
 
 #[derive(Debug)]

@@ -23,6 +23,7 @@ pub use running::Outcome;
 pub use settings::seeds_from_env;
 
 use crate::api::node::Node;
+use crate::api::setting::Setting;
 use crate::driver::port::Port;
 use crate::node_core::Core;
 use crate::start::builder::{Builder, Starter, join};
@@ -131,7 +132,7 @@ impl Process {
     /// | `DEVTS_START_ALONE` | `true` starts without a majority; see [`Builder::start_alone`] | `false` |
     /// | `DEVTS_VOTE` | `never` makes the instance a non-voter in its stores; see [`Builder::vote`] | `auto` |
     /// | `DEVTS_ZONE` | the zone of the instance, such as `eu-west-1a`; see [`Builder::zone`] | none |
-    /// | `DEVTS_SKIP` | the ids of commands that no store applies; see [`Cluster::skipped_commands`](crate::Cluster::skipped_commands) | none |
+    /// | `DEVTS_SKIP` | the ids of commands that no store applies; see [`Builder::skip_commands`] | none |
     ///
     /// Surrounding whitespace and quotes are removed, and an empty value counts as unset. A host without a
     /// port means port 2233, and a leading `~` in a path means the home directory. An unknown `DEVTS_*`
@@ -189,9 +190,15 @@ impl Process {
         Ok(Process::with_settings(Settings::read(&variables.collect())?))
     }
 
-    /// Creates a process that ignores the environment. Configure it on the builder of its first node.
+    /// Creates a process that is configured in code, as a library that embeds devts needs it.
     ///
-    /// It neither handles signals nor notifies systemd.
+    /// Set the data directory with [`Process::with_data`], and everything else on the [`Builder`] of the
+    /// first node. Errors and log lines name those methods instead of variables. The process neither handles
+    /// signals nor notifies systemd.
+    ///
+    /// It ignores the environment, except for `DEVTS_SKIP`. With that variable, an operator can get a store
+    /// [past a failing command](Builder::skip_commands) without a new binary. An invalid value is logged and
+    /// ignored.
     ///
     /// ```
     /// # struct Orders;
@@ -299,6 +306,13 @@ impl Process {
     fn nodes(&self) -> Vec<Arc<Core>> {
         let nodes = lock(&self.0.state).nodes.clone();
         nodes.into_iter().filter(|node| !node.has_stopped_on_request()).collect()
+    }
+}
+
+impl Setting {
+    /// Returns the name for a message of a process that has no node yet.
+    pub fn name_in(self, process: &Process) -> &'static str {
+        self.name(lock(&process.0.state).settings.has_variables)
     }
 }
 

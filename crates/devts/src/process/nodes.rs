@@ -8,6 +8,7 @@ use crate::node_core::seed_fault::SeedFault;
 use crate::node_core::{Cause, Core};
 use crate::start::inherited::Inherited;
 use crate::start::options::Options;
+use crate::start::single::is_own_address;
 use crate::start::start;
 use crate::sync::lock;
 use devts_proto::claim::GUEST;
@@ -95,9 +96,10 @@ impl Process {
         settings.apply(&mut options)?;
         let security = options.security.clone();
         let rule = options.rule.clone();
+        let advertise = options.advertise.clone();
         let core = start(options, node).await.map_err(|error| settings.name_variable(error))?;
         if settings.has_variables {
-            warn_if_seeds_lead_nowhere(&core, &settings.seeds);
+            warn_if_seeds_lead_nowhere(&core, &settings.seeds, advertise.as_deref());
         }
         if settings.is_supervised {
             memory::watch(&core);
@@ -126,10 +128,11 @@ impl Process {
 ///
 /// The first of several instances finds itself among the seeds. Any other process was meant to join, and one
 /// that exits soon, such as a script, would be gone before the periodic warning that it is alone.
-fn warn_if_seeds_lead_nowhere(core: &Core, seeds: &[String]) {
+fn warn_if_seeds_lead_nowhere(core: &Core, seeds: &[String], advertise: Option<&str>) {
     let address = core.address();
-    let is_own =
-        |seed: &String| *seed == address.to_string() || core.seed_fault(seed) == Some(SeedFault::Itself);
+    let is_own = |seed: &String| {
+        is_own_address(seed, address, advertise) || core.seed_fault(seed) == Some(SeedFault::Itself)
+    };
     let is_alone = core.views.view().iter().all(|member| member.address == address);
     if is_alone && core.config.engine.expect <= 1 && !seeds.is_empty() && !seeds.iter().any(is_own) {
         let text = format!(

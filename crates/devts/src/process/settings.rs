@@ -35,8 +35,7 @@ pub(crate) struct Settings {
     pub(super) start_alone: Option<bool>,
     pub(super) vote: Option<bool>,
     pub(super) zone: Option<String>,
-    /// `None` unless the settings were read from variables.
-    pub(super) skip: Option<Vec<u64>>,
+    pub(super) skip: Vec<u64>,
     pub(super) cluster: Option<String>,
     pub(super) bind: Option<String>,
     pub(super) advertise: Option<String>,
@@ -95,7 +94,7 @@ impl Settings {
             start_alone: variables.get(START_ALONE)?.map(|text| parse_start_alone(&text)).transpose()?,
             vote: variables.get(VOTE)?.map(|text| parse_permission(VOTE, &text)).transpose()?,
             zone: variables.get(ZONE)?.map(parse_zone).transpose()?,
-            skip: Some(parse_skip(&variables.get(SKIP)?.unwrap_or_default())?),
+            skip: parse_skip(&variables.get(SKIP)?.unwrap_or_default())?,
             cluster,
             bind,
             advertise: advertise.transpose()?,
@@ -124,6 +123,7 @@ impl Settings {
 
     /// Fills in the options that lead to the cluster, unless the node's builder has set them.
     pub(super) fn apply_access(&self, options: &mut Options) {
+        options.has_variables = self.has_variables;
         options.seeds.clone_from(&self.seeds);
         if options.config.engine.cluster.is_empty() {
             options.cluster = options.cluster.take().or_else(|| self.cluster.clone());
@@ -143,7 +143,7 @@ impl Settings {
         options.start_alone = options.start_alone.or(self.start_alone);
         options.vote = options.vote.or(self.vote);
         options.zone = options.zone.take().or_else(|| self.zone.clone());
-        options.skip.clone_from(&self.skip);
+        skip::add(&mut options.skip, self.skip.iter().copied());
         options.bind = options.bind.take().or_else(|| self.bind.clone());
         options.advertise = options.advertise.take().or_else(|| self.advertise.clone());
         if !self.has_variables {
@@ -233,6 +233,12 @@ impl Settings {
             }
             JoinError::Config(error) if error.field == "expect" && self.expect.is_some() => {
                 JoinError::Config(ConfigError { field: EXPECT.into(), ..error })
+            }
+            // The public fields of this error cannot record how the process was configured.
+            error @ JoinError::NoMajority { .. } => {
+                let purpose = "to serve from this instance while the others are down";
+                log::warn!(target: "devts", "found no majority: {purpose}, set {START_ALONE}=true");
+                error
             }
             error => error,
         }

@@ -247,42 +247,6 @@ impl<N: Node> Builder<N> {
         self
     }
 
-    /// Sets whether the node may create a new, empty store if it finds none. The default is `true`.
-    ///
-    /// A cluster that has lost all of its disks looks like one that starts for the first time. Pass `false`
-    /// after the first deployment, so that a lost store is reported instead of being silently replaced.
-    ///
-    /// The option does not affect how the cluster itself forms. The ready-made nodes follow it, and a node of
-    /// your own can read it with [`Cluster::may_bootstrap`](crate::Cluster::may_bootstrap).
-    pub fn bootstrap(mut self, is_allowed: bool) -> Self {
-        self.options.bootstrap = Some(is_allowed);
-        self
-    }
-
-    /// Sets whether the node may become a voter of its store. The default is `true`.
-    ///
-    /// A non-voter replicates the data, serves reads and forwards writes, but commits do not wait for it. Use
-    /// it for read replicas in a distant region. It founds no store, and does not count among the
-    /// [expected](Builder::expect) voters. A node that already has a vote keeps it until the store can do
-    /// without it.
-    ///
-    /// The option does not affect the membership of the cluster. A node of your own can read it with
-    /// [`Cluster::may_vote`](crate::Cluster::may_vote).
-    pub fn vote(mut self, is_allowed: bool) -> Self {
-        self.options.vote = Some(is_allowed);
-        self
-    }
-
-    /// Sets the zone of the node: a name of up to 64 bytes for the machines that can fail together, such as a
-    /// rack or a data centre.
-    ///
-    /// A store spreads its voters over the zones of its nodes. A node of your own can read the option with
-    /// [`Cluster::zone`](crate::Cluster::zone).
-    pub fn zone(mut self, name: impl Into<String>) -> Self {
-        self.options.zone = Some(name.into());
-        self
-    }
-
     /// Sets what the node does when it cannot reach a majority of the [expected](Builder::expect) nodes. By
     /// default it keeps running.
     pub fn on_minority(mut self, what: OnMinority) -> Self {
@@ -458,7 +422,7 @@ impl<N: Node> Builder<N> {
     /// holds up the node's networking.
     ///
     /// The rule also applies to guests. In the example below, the `devts` command therefore needs a
-    /// certificate with a matching name too.
+    /// certificate with a matching name too. A peer with a shared key has no names.
     ///
     /// ```no_run
     /// # #[cfg(feature = "tls")] {

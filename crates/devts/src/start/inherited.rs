@@ -8,6 +8,7 @@ use crate::secure::Protection;
 use crate::start::admission::Admission;
 use crate::start::identity::id_for_kind;
 use crate::start::options::Options;
+use crate::start::skip;
 use devts_proto::NodeId;
 use devts_rt::{Runtime, Transport};
 use std::net::SocketAddr;
@@ -83,7 +84,9 @@ impl Inherited {
         options.vote.get_or_insert(self.stores.may_vote);
         options.zone = options.zone.take().or(self.stores.zone);
         options.start_alone.get_or_insert(self.may_start_alone);
-        options.skip = Some(self.stores.skip);
+        skip::add(&mut options.skip, self.stores.skip);
+        options.has_variables = self.stores.has_variables;
+        options.skipped_election = self.stores.skipped_election;
         options.transport.get_or_insert(self.transport);
         options.runtime.get_or_insert(self.runtime);
         options.security = self.security;

@@ -64,6 +64,9 @@ pub(super) fn launch(
         let delay = START_ALONE_AFTER.min(config.join_timeout / 2);
         engine.found_alone_at(Instant::from_origin(runtime.now()) + delay);
     }
+    if options.skipped_election.is_some() && !options.must_join {
+        engine.found_at_once();
+    }
     let (journal, stored) = data.unzip();
     let mut stored = stored.filter(|_| options.data.is_some());
     let log = stored.as_mut().map(|stored| recovery::resume(&mut engine, &origins, stored));

@@ -18,8 +18,10 @@ mod launch;
 pub(crate) mod options;
 mod recovery;
 pub(crate) mod seeds;
+pub(crate) mod single;
 pub(crate) mod skip;
 pub(crate) mod state_slot;
+mod store_options;
 mod supervise;
 
 use crate::config::OnMinority;
@@ -43,9 +45,7 @@ use std::sync::Arc;
 pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Core>, JoinError> {
     options::apply_overrides(&mut options).map_err(JoinError::Config)?;
     options::check(&options, &node.state_hooks)?;
-    if options.skip.is_none() {
-        options.skip = Some(skip::from_env().map_err(JoinError::Config)?);
-    }
+    skip::complete(&mut options);
     if options.kind == GUEST {
         (options.config.engine.expect, options.on_minority) = (0, OnMinority::Continue); // a guest never founds a cluster
     }
@@ -66,6 +66,10 @@ pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Cor
     let resolver = Resolver { runtime: &*runtime, transport: &*transport, until };
     let endpoint =
         endpoint(options.port.as_deref(), options.advertise.as_deref(), addresses, resolver).await?;
+    let is_missing_state = data.as_ref().map_or(node.state_hooks.restore, |(_, stored)| stored.is_new);
+    if single::lists_only_itself(&options, endpoint.address) && !is_missing_state {
+        options.skipped_election = Some(runtime.now()..runtime.now() + single::ELECTION_TIME);
+    }
     let seeds = options.seeds.clone();
     let must_join = options.must_join;
     let may_wait_for_others = must_join || options.config.engine.expect > 0;

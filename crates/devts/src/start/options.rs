@@ -1,5 +1,6 @@
 //! The options that a [`Builder`](super::builder::Builder) collects, and their validation.
 
+use crate::api::setting::Setting;
 use crate::api::state_hooks::StateHooks;
 use crate::config::{Config, ConfigError, OnMinority, OnPanic};
 use crate::data::Owner;
@@ -16,6 +17,7 @@ use crate::text::address;
 use devts_proto::NodeId;
 use devts_proto::claim::GUEST;
 use devts_rt::{Runtime, Transport};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,8 +45,11 @@ pub(crate) struct Options {
     pub(crate) start_alone: Option<bool>,
     pub(crate) vote: Option<bool>,
     pub(crate) zone: Option<String>,
-    /// The value of `DEVTS_SKIP`, if a `Process` has read it.
-    pub(crate) skip: Option<Vec<u64>>,
+    pub(crate) skip: Vec<u64>,
+    /// Whether the node's process was configured from variables.
+    pub(crate) has_variables: bool,
+    /// See [`StoreSettings::skipped_election`].
+    pub(crate) skipped_election: Option<Range<Duration>>,
     pub(crate) remove_after: Option<Duration>,
     pub(crate) timeout: Option<Duration>,
     pub(crate) on_minority: OnMinority,
@@ -80,7 +85,9 @@ impl Options {
             cluster: None,
             expect: None,
             bootstrap: None,
-            skip: None,
+            skip: Vec::new(),
+            has_variables: false,
+            skipped_election: None,
             start_alone: None,
             vote: None,
             zone: None,
@@ -129,7 +136,9 @@ impl Options {
             may_bootstrap: self.bootstrap.unwrap_or(true) && !self.may_start_alone(),
             may_vote: self.vote.unwrap_or(true),
             zone: self.zone.clone(),
-            skip: self.skip.clone().unwrap_or_default(),
+            skip: self.skip.clone(),
+            has_variables: self.has_variables,
+            skipped_election: self.skipped_election.clone(),
         }
     }
 
@@ -182,7 +191,8 @@ pub(super) fn check(options: &Options, hooks: &StateHooks) -> Result<(), JoinErr
         return Err(JoinError::config("expect", must));
     }
     if options.on_minority == OnMinority::Stop && options.may_start_alone() {
-        let must = "`Continue` for a node that may start alone (`start_alone` or DEVTS_START_ALONE)";
+        let setting = Setting::StartAlone.name(options.has_variables);
+        let must = format!("`Continue` for a node that may start alone ({setting})");
         return Err(JoinError::config("on_minority", must));
     }
     if let Some(zone) = options.zone.as_ref().filter(|zone| !is_valid_zone(zone)) {

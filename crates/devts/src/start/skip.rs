@@ -1,18 +1,35 @@
 //! Parses `DEVTS_SKIP`: the ids of the commands that the stores of this process must not apply.
 
-use crate::config::ConfigError;
+use super::options::Options;
+use crate::text::secret::{HIDDEN, looks_secret};
 
 pub(crate) const SKIP: &str = "DEVTS_SKIP";
 pub(crate) const FORMAT: &str = "ids of 16 hexadecimal digits from the error of a store, separated by commas";
 
-/// Reads the variable for a node that has no [`Process`](crate::Process). An operator needs the setting when
+/// Adds the ids in the variable, unless the node's process has read its variables itself.
+///
+/// This is the only variable that affects a program which is configured in code. An operator needs it when
 /// the program cannot start, so it must work without a new binary.
-pub(super) fn from_env() -> Result<Vec<u64>, ConfigError> {
-    let list = std::env::var_os(SKIP).unwrap_or_default();
-    parse(&list.to_string_lossy()).map_err(|text| ConfigError {
-        field: SKIP.into(),
-        must: format!("{FORMAT}, and it contains {text:?}"),
-    })
+pub(super) fn complete(options: &mut Options) {
+    if options.has_variables {
+        return;
+    }
+    match parse(&std::env::var_os(SKIP).unwrap_or_default().to_string_lossy()) {
+        Ok(ids) => add(&mut options.skip, ids),
+        Err(text) => {
+            let text = if looks_secret(text) { HIDDEN } else { text };
+            log::warn!(target: "devts", "ignoring {SKIP}, which contains {text:?}: set it to {FORMAT}");
+        }
+    }
+}
+
+/// Appends the ids that are not listed yet.
+pub(crate) fn add(list: &mut Vec<u64>, ids: impl IntoIterator<Item = u64>) {
+    for id in ids {
+        if !list.contains(&id) {
+            list.push(id);
+        }
+    }
 }
 
 /// Fails with the first item that is no id. An id needs all of its digits, so that a truncated one or the

@@ -52,6 +52,8 @@ pub(crate) struct Founding {
     candidate_since: Option<Instant>,
     /// The time from which this node may found a cluster without an election, if the user allows that.
     pub(crate) alone_at: Option<Instant>,
+    /// See [`crate::Engine::found_at_once`].
+    pub(crate) skips_election: bool,
 }
 
 #[derive(Debug)]
@@ -88,6 +90,9 @@ impl Join {
         let now = env.now;
         if now < self.next_round(env) {
             return;
+        }
+        if self.founding.skips_election {
+            return found(env);
         }
         self.founding.round_at = now + ROUND_INTERVAL;
         self.founding.joiners.retain(|_, joiner| now < joiner.last_hello_at + PRESENCE_TIMEOUT);

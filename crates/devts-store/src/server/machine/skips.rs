@@ -3,6 +3,7 @@
 use crate::server::Server;
 use crate::server::context::Cx;
 use crate::support::logging::log_line;
+use devts::__private::Setting;
 use devts::toolkit::unblock_disk;
 use log::Level;
 use std::time::Duration;
@@ -30,8 +31,9 @@ impl Server {
         {
             cx.spawn(unblock_disk(cx, remove_mark));
         }
+        let setting = Setting::Skip.name_on(cx);
         for (id, index) in triage.skips.take_unreported() {
-            let text = format!("skipped command {index} because of DEVTS_SKIP={id:016x}. It has no effect");
+            let text = format!("skipped command {index} because of {setting}{id:016x}. It has no effect");
             log_line(cx, Level::Warn, LOG_TARGET, text);
         }
         let Some(member) = self.phase.member() else { return };
@@ -40,7 +42,7 @@ impl Server {
         }
         for id in triage.skips.take_fulfilled(member.replica.map().machine.base().index) {
             let text = format!(
-                "this node no longer needs DEVTS_SKIP={id:016x}, and its backups no longer contain that command. \
+                "this node no longer needs {setting}{id:016x}, and its backups no longer contain that command. \
                  An instance that is still down needs it, and so does an older backup"
             );
             log_line(cx, Level::Info, LOG_TARGET, text);

@@ -68,7 +68,7 @@ fn imports_that_differ_stop_the_first_start_until_one_is_chosen() {
         assert!(nodes[0].read().await.is_err());
         nodes.iter().for_each(|node| node.assert_cannot_serve("databases to import differ"));
         let errors = logs::lines("databases to import differ");
-        assert!(errors[0].starts_with("ERROR") && errors[0].contains("DEVTS_BOOTSTRAP=never"), "{errors:?}");
+        assert!(errors[0].starts_with("ERROR") && errors[0].contains("`bootstrap(false)`"), "{errors:?}");
 
         let host = power_cycle(world, &hosts[2]);
         world.sleep(20 * SECOND).await;

@@ -136,7 +136,6 @@ fn write_no_majority(
         write!(f, ". {ONLY_READY_INSTANCES}")?;
     }
     f.write_str(
-        ". To serve from this node while the others are down, start it with DEVTS_START_ALONE=true, or with \
-         `start_alone` on its builder",
+        ". To serve from this node while the others are down, start it with the setting `start_alone`",
     )
 }

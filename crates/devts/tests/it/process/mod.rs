@@ -2,6 +2,7 @@
 
 mod environment;
 mod faults;
+mod in_code;
 mod mistakes;
 mod shared_port;
 mod shutdown;

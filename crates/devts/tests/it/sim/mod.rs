@@ -2,7 +2,7 @@
 //! virtual time.
 
 mod bugs;
-mod child;
+pub(crate) mod child;
 mod days;
 mod diverged;
 mod first_joiners;

@@ -239,7 +239,7 @@ fn a_join_without_a_majority_names_the_missing_nodes() {
     assert!(seeds[0].contains("this node itself") && seeds[1].contains("joining"), "{error}");
     assert!(seeds[2].starts_with("n3:4000 (does not resolve: "), "{error}");
     assert!(error.is_retryable() && error.to_string().contains("3 of 5 nodes are needed"), "{error}");
-    for remedy in ["If DNS lists only ready instances", "DEVTS_START_ALONE=true"] {
+    for remedy in ["If DNS lists only ready instances", "`start_alone`"] {
         assert!(error.to_string().contains(remedy), "{error}");
     }
 }

@@ -1,0 +1,33 @@
+//! A process that is configured in code, and the one variable that it reads.
+
+use super::Cache;
+use crate::sim::child;
+use devts::sim::World;
+use devts::{Process, Result};
+
+#[test]
+#[expect(clippy::print_stdout, reason = "the child reports to its parent")]
+fn skipped_commands_add_up_and_an_invalid_variable_is_ignored() -> Result {
+    if child::is_child() {
+        let world = World::new(1);
+        let process = Process::new(()).with_runtime(world.machine("n1"));
+        let joins = async {
+            process.join(Cache).skip_commands([1]).await?;
+            process.join(Cache).name("later").skip_commands([2]).await
+        };
+        println!("skips {:?}", world.block_on(joins).unwrap()?.skipped_commands());
+        return Ok(());
+    }
+    let test = "process::in_code::skipped_commands_add_up_and_an_invalid_variable_is_ignored";
+    for (value, expected) in [("00000000000000ff", "skips [2, 1, 255]"), ("x", "skips [2, 1]")] {
+        let (has_passed, output) = child::run(test, ("DEVTS_SKIP", value));
+        assert!(has_passed && output.contains(expected), "{output}");
+    }
+    Ok(())
+}
+
+#[test]
+fn missing_data_directory_names_the_method() {
+    let error = Process::new("a:2233").path("store").unwrap_err().to_string();
+    assert!(error.contains("with_data") && !error.contains("DEVTS_"), "{error}");
+}
