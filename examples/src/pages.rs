@@ -3,14 +3,11 @@
 #[doc = include_str!("../../README.md")]
 struct Readme;
 
-#[doc = include_str!("../../docs/backups.md")]
-struct Backups;
-
 #[doc = include_str!("../../docs/changing-events.md")]
 struct ChangingEvents;
 
-#[doc = include_str!("../../docs/failures.md")]
-struct Failures;
+#[doc = include_str!("../../docs/embedding.md")]
+struct Embedding;
 
 #[doc = include_str!("../../docs/getting-started.md")]
 struct GettingStarted;
@@ -23,9 +20,6 @@ struct Jobs;
 
 #[doc = include_str!("../../docs/kv.md")]
 struct Kv;
-
-#[doc = include_str!("../../docs/leadership.md")]
-struct Leadership;
 
 #[doc = include_str!("../../docs/managing-queues.md")]
 struct ManagingQueues;
@@ -41,9 +35,6 @@ struct RateLimits;
 
 #[doc = include_str!("../../docs/schedules.md")]
 struct Schedules;
-
-#[doc = include_str!("../../docs/security.md")]
-struct Security;
 
 #[doc = include_str!("../../docs/sessions.md")]
 struct Sessions;

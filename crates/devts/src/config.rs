@@ -47,6 +47,14 @@ pub struct Config {
     ///
     /// It counts whole hours of running since the last such data arrived. With zero, nothing is kept or
     /// repaired.
+    ///
+    /// - A replica keeps up to 32 MiB of events and four states. Beyond that, it logs an error and depends on
+    ///   a complete replica.
+    /// - After `keep_unread`, it drops what is left and logs that.
+    /// - If the last replica of the new release crashes or loses its disk, its latest events take effect only
+    ///   after you roll forward.
+    /// - An event of another kind of node is kept if this node handles an earlier version of it, or a running
+    ///   replica handles it. Upgrade the replicas before other nodes add an event or a CBOR field.
     pub keep_unread: Duration,
     /// How long `stop` waits for queued messages to be handled, and for acknowledgements. Default 5 s.
     ///

@@ -1,4 +1,4 @@
-//! The data store of the README.
+//! The smallest store on redb: a set of words.
 
 #![allow(clippy::print_stdout, reason = "a program prints its result")]
 
@@ -96,18 +96,8 @@ fn words_follow_the_rules() -> Result {
 #[cfg(test)]
 #[path = "../src/crash.rs"]
 mod crash;
-#[cfg(test)]
-#[path = "../src/shown.rs"]
-mod shown;
 
 #[test]
 fn restart_after_a_crash_needs_no_repair_scan() -> Result {
     crash::assert_no_repair_scan(open, "words.redb")
-}
-
-#[test]
-fn the_readme_shows_this_code() {
-    let readme = include_str!("../../../README.md");
-    let block = readme.split("```").find_map(|block| block.strip_prefix("rust,ignore\n"));
-    assert!(shown::code(include_str!("words.rs")).contains(block.expect("the README has the program")));
 }

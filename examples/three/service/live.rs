@@ -1,4 +1,12 @@
 //! The WebSocket that pushes updates to a browser, and keeps its user online. It accepts no commands.
+//!
+//! A WebSocket outlives the request that opened it, so it needs these precautions:
+//!
+//! - **Check the `Origin` header of the handshake.** Browsers do not apply the same-origin policy to
+//!   WebSockets, and a `SameSite` cookie is also sent from other ports and sibling subdomains.
+//! - **Reload the session** with `session.load()`, periodically or before each action, to notice a logout.
+//! - **Keep reading from the socket,** also after a Ping, and disconnect clients that do not respond.
+//! - **Reconnect in the browser.** Any instance can serve the new connection.
 
 use super::chat::{self, Line};
 use super::http::HttpError;

@@ -50,6 +50,43 @@ pub(super) fn is_map_or_store(kind: &str) -> bool {
 /// Taking a backup has no side effects. A restore or a recovery that is dropped can leave a store without a
 /// quorum until the operation is repeated. Each store keeps the files of its previous replica, except those
 /// of a [`DiskMachine`](devts_store::DiskMachine).
+///
+/// # Backing up to object storage
+///
+/// `upload` and `download` stand for the client of your object storage. Without `Services`, use
+/// `Backups::new(store.node())` and `store.lease("backup")` in the same way.
+///
+/// ```no_run
+/// use devts::Result;
+/// use devts_nodes::Services;
+/// use devts_nodes::backup::Backup;
+/// use std::time::Duration;
+///
+/// async fn upload(name: &str, file: &[u8]) -> Result { todo!("PUT {} bytes to {name}", file.len()) }
+/// async fn download(name: &str) -> Result<Vec<u8>> { todo!("GET {name}") }
+///
+/// /// Call this at startup, on every instance.
+/// fn back_up_hourly(services: &Services) -> Result {
+///     let backups = services.backups();
+///     let hourly = services.lease("backup").schedule("0 * * * *", "UTC")?;
+///     // Without a timeout, an upload that hangs would hold up all later backups.
+///     hourly.timeout(Duration::from_secs(1800)).spawn(move |_lease, due| {
+///         let backups = backups.clone();
+///         async move { upload(&format!("shop/{due}"), &backups.take().await?.into_bytes()).await }
+///     });
+///     Ok(())
+/// }
+///
+/// /// Call this on one instance when an operator asks for it, for example from an admin route.
+/// async fn restore(services: &Services, name: &str) -> Result {
+///     let backup = Backup::from_bytes(download(name).await?)?;
+///     println!("{}", services.backups().restore(&backup).await?);
+///     Ok(())
+/// }
+/// ```
+///
+/// `take` and `from_bytes` hold the whole backup in memory. For a large store, use `take_into` and `open`,
+/// which work on a file.
 #[derive(Clone, Debug)]
 pub struct Backups {
     pub(super) cluster: Cluster,

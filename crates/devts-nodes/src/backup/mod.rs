@@ -22,6 +22,88 @@
 //! A store logs a warning at each start while its directory holds a backup that it does not restore. If it
 //! would otherwise start empty, it refuses to start. `Services` also looks in `DEVTS_DATA` itself and in
 //! `kv`. A `Store` that you open yourself only warns about a file `backup` in the parent of its directory.
+//!
+//! # What `devts backup` omits
+//!
+//! A kind whose nodes have all stopped gracefully is left out, and the command lists it as omitted. It fails
+//! instead if that leaves no store, although the cluster had one, or no data at all.
+//!
+//! # Large stores
+//!
+//! The commands stream a store in pieces, so a `DiskMachine` can be far larger than the memory of any
+//! process. They print their progress to stderr. `--timeout` applies to each MiB, and not to the whole
+//! transfer. While the nodes check or install a backup, a command fails only after a further minute without
+//! progress. An `install` that works on after its last record is exempt until it has run for an hour. If the
+//! network is away for up to 20 s, the transfer of a store continues from its last piece.
+//!
+//! - **A backup** pins a snapshot on one node, which releases it after 30 s without a request. A node serves
+//!   four backups at a time, and a fifth aborts the oldest.
+//! - **A restore or a recovery** first copies the backup into the store's directory on every node that has a
+//!   replica. If the file does not fit on one of these disks, that store stays as it is. Your nodes, the maps
+//!   and earlier stores have already been restored by then. A `DiskMachine` needs further space to install
+//!   its copy. If a node stops because its disk is full, free some space and restart it. Each node deletes
+//!   its copy once it has caught up.
+//! - **On new machines,** set `DEVTS_BOOTSTRAP=never`. No node then has a replica, so only one gets a copy.
+//! - **A pipe,** such as `/dev/stdout`, is buffered in a file in `TMPDIR`, or in memory if that is full or
+//!   not writable.
+//!
+//! The commands hold each map of a `Kv` and the states of your own nodes in memory, as the nodes do.
+//!
+//! # The trial of a restore
+//!
+//! Before any node gives up its replica, a disk machine tries to `install` the backup on one node.
+//!
+//! If the store has a leader and can spare a follower, that one installs the backup completely, and does not
+//! serve meanwhile. It gets its state back from the others if the restore then stops. Otherwise the trial
+//! ends before the last record, because the node must keep its state. If the real `install` then fails, its
+//! node stops with the error, and the others wait. Fix the cause and restart that instance, and the restore
+//! continues.
+//!
+//! # Undoing an interrupted restore
+//!
+//! To return to the previous store, as long as the restored one has not started:
+//!
+//! 1. Stop all instances.
+//! 2. In each store's directory that has a file `backup.received`, keep the set of files `replaced-ID-*` that
+//!    was modified last, according to `ls -t`. `ID` has 16 hex digits, and says nothing about the age. Move
+//!    the store's other files away, including `backup.received`. Leave the files of a disk machine as they
+//!    are.
+//! 3. Remove the prefix `replaced-ID-` from their names, and start the instances.
+//! 4. If an instance stops because its machine has `the data of another store`, it had installed the backup.
+//!    Move the files of its disk machine away, and start it again.
+//!
+//! This undoes only the restore of that store, and not that of the maps, your own nodes or an earlier store.
+//!
+//! # Backing up your own nodes
+//!
+//! The state comes from the replica that is missing the fewest events. It includes the events that the
+//! responding replicas emitted before the command, unless you pass `--stale`. In two cases the command
+//! succeeds with a warning, which is also logged and kept in the file:
+//!
+//! - **`INCOMPLETE`:** even the best replica has gaps, or has dropped fields that it could not read.
+//! - **`NOT BACKED UP`:** no node of a kind responds, so it is unknown whether they have data. With
+//!   `--via KIND` this is an error.
+//!
+//! # Restoring your own nodes
+//!
+//! Without `--replace`, a restore overwrites only a state that has no data. A state has no data if it is
+//! still what the first node started with. Once that node has restarted, only zeros and empty collections
+//! count as no data. During an upgrade, a node without `#[merge]` installs the backup on a replica that can
+//! read all its fields, if one is running.
+//!
+//! The command returns once every running replica has the state on its disk. A replica that is down or cut
+//! off gets it when it returns, and never merges a replaced state back. Events that reach the others only
+//! after the restore are applied on top of the backup, as far as an event history still has them. With
+//! `--replace`, the replica discards the rest with a warning. **The previous state is overwritten,** so take
+//! a backup first if you may need it.
+//!
+//! Without `--replace`, a replica that returns with events that the backup is missing merges the two states.
+//! If it has no `#[merge]` hook, both sides keep their states and it logs a warning, until you choose one
+//! with `--replace`.
+//!
+//! `--replace` does not discard the state of a cluster that is founded later, on empty disks. That state is
+//! treated like the one of a returning replica. If such a cluster has merged an outdated replica, replaced
+//! data can therefore return.
 
 mod client;
 mod error;

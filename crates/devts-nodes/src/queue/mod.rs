@@ -95,6 +95,45 @@
 //! - One job can push 3 000 000 jobs with [`Queue::push_all`], in all its runs together. Each adds 16
 //!   bytes to its size.
 //! - The stored error of an attempt is truncated to 300 bytes.
+//!
+//! # Pushing after a database commit
+//!
+//! Insert a row into an outbox table in the same transaction as your data, and relay the rows under a lease:
+//!
+//! ```
+//! // This stands for your database.
+//! #[derive(Clone)]
+//! struct Database;
+//!
+//! impl Database {
+//!     async fn read_outbox(&self) -> std::io::Result<Vec<(i64, String)>> { Ok(Vec::new()) }
+//!     async fn delete_from_outbox(&self, _id: i64) -> std::io::Result<()> { Ok(()) }
+//! }
+//!
+//! /// Call this at startup, on every instance.
+//! fn start_relay(services: &devts_nodes::Services, database: Database) {
+//!     let mails = services.queue::<(i64, String)>("outbox-mails");
+//!     let node = services.store().node().clone();
+//!     services.lease("outbox").spawn(async move |_lease| {
+//!         loop {
+//!             // SELECT id, address FROM outbox ORDER BY id LIMIT 100
+//!             let rows = database.read_outbox().await?;
+//!             if rows.is_empty() {
+//!                 node.sleep(std::time::Duration::from_secs(1)).await;
+//!             }
+//!             for (id, address) in rows {
+//!                 mails.push((id, address)).dedup_key(format!("outbox/{id}")).await?;
+//!                 database.delete_from_outbox(id).await?; // only once the job is durable
+//!             }
+//!         }
+//!     });
+//! }
+//! ```
+//!
+//! After an error or a crash, the relay starts again with the rows that are left, so it can push a row twice.
+//! If the first job has completed by then, the row becomes a second job with another idempotency key. The
+//! handler should therefore recognize a repetition by the row's id, which the table must never reuse. A row
+//! that is too large for a job holds up the rows behind it, so keep the rows small.
 
 mod announce;
 mod capacity;

@@ -402,6 +402,12 @@ impl<M: Machine> StoreHandle<M> {
     /// # Cancel safety
     ///
     /// This method is cancel safe. Dropping the future or the stream unsubscribes.
+    ///
+    /// # Seeing every change
+    ///
+    /// If a consumer must see every change, let `apply` record the changes in the state, as the outbox of the
+    /// `rooms` example does. After `Lagged`, let it compare `store.id()` with the one that it knows, and
+    /// start over if a restore has changed it.
     pub async fn observe<T, F>(&self, project: F) -> Result<Feed<T>, StoreError>
     where
         T: Clone + PartialEq + Send + 'static,

@@ -77,6 +77,28 @@ impl<M: Machine> StoreHandle<M> {
     /// # Cancel safety
     ///
     /// A move that has started completes even if the future is dropped.
+    ///
+    /// # Keeping the leader in one zone
+    ///
+    /// Spawn this on every instance. It also undoes `devts store lead`. The zone needs a voter, which every
+    /// zone has unless there are more zones than voters.
+    ///
+    /// ```no_run
+    /// use devts_store::{Machine, StoreError, StoreHandle};
+    /// use std::time::Duration;
+    ///
+    /// async fn keep_leader_in<M: Machine>(zone: &str, store: StoreHandle<M>) {
+    ///     while store.node().zone() == Some(zone) {
+    ///         if store.leader().is_some_and(|leader| leader.zone.as_deref() != Some(zone)) {
+    ///             match store.take_leadership().await {
+    ///                 Ok(()) | Err(StoreError::Invalid { .. }) => {} // a spare cannot lead
+    ///                 Err(error) => eprintln!("cannot take the leadership: {error}"),
+    ///             }
+    ///         }
+    ///         store.node().sleep(Duration::from_secs(1)).await;
+    ///     }
+    /// }
+    /// ```
     pub async fn take_leadership(&self) -> Result<(), StoreError> {
         self.client.take_leadership().await
     }

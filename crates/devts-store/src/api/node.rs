@@ -34,6 +34,28 @@ const GAUGES: Duration = Duration::from_secs(1);
 ///
 /// To run several stores with the same state machine in one cluster, join each under its own `.name(..)`. A
 /// store consists only of the nodes with the same name, and its directories are tied to that name.
+///
+/// # Shutting down a cluster
+///
+/// A node whose vote the quorum needs waits for a successor when it stops, and fails if there is none. That
+/// does not apply if no spare runs, and at least half of the voters stop gracefully within five minutes.
+/// Those stops succeed at once, with a warning if an instance still runs. So does the stop of a node whose
+/// store lost its quorum more than 10 s earlier.
+///
+/// # Comparing replicas
+///
+/// The replicas periodically compare digests of their states after the same command.
+///
+/// | | `Machine` | `DiskMachine` |
+/// |---|---|---|
+/// | Period | One minute. From an encoded size of 32 MiB, it doubles with each doubling of the size | One minute, doubled until it is 20 times as long as reading the records. It exceeds 32 minutes only if that takes more than 16 |
+/// | Without commands | One more comparison | One in each period |
+/// | What is compared | Up to 2 MiB, the served state. Above that, some digests come from a replay of the commands, and above 32 MiB all do | The served state |
+/// | A comparison is given up | | After `LOG_BYTES` of further commands, on a full disk, or if reading stalls for 30 s |
+///
+/// A replay cannot reveal a field that is not serialized, and a difference between replays raises the alarm
+/// but stops no node. So test a `Machine` while its state is small. Replicas whose state types or tags differ
+/// during an upgrade are not compared with each other.
 #[derive(Debug)]
 pub struct Store<M: Machine = ()> {
     /// The mutex is only here to make `Store` `Sync`: `Server` contains the user's state machine, which need

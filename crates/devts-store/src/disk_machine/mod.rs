@@ -54,6 +54,25 @@ use std::fmt;
 /// that, such as `SQLITE_FULL`, if the engine can continue after it. The node still stops if it is founding
 /// a store at that time, or if the failed call has changed the position.
 ///
+/// # Databases that are not imported
+///
+/// A new store starts from the files of one node. Without `is_import`, the files with the largest snapshot
+/// win even if they are outdated, and their node logs a warning. Above 4 MiB, snapshots are compared by their
+/// `estimated_size`, and count as equal without one.
+///
+/// **A database that was not imported is saved.** Before a node replaces files that no command has touched,
+/// it saves their snapshot as `replaced-import-*.backup` in the store's directory, and logs that. To use it
+/// after all, run `devts restore --replace` with that file. Otherwise delete it. While the node cannot save
+/// it, for example on a full disk, it keeps the files and does not join. Without `is_import`, files whose
+/// `snapshot` fails before its first record count as new, unless the message contains an OS error such as
+/// `(os error 5)`. The node logs a warning, and replaces them.
+///
+/// # Importing an earlier store
+///
+/// To import the files of an earlier store, first delete their position, and the store's directory on every
+/// instance. Indexes then start over. Until its first command, the store counts as empty, so `devts restore`
+/// replaces it without `--replace`, and saves it in the same way.
+///
 /// [`Machine`]: crate::Machine
 /// [`Store::disk_machine`]: crate::Store::disk_machine
 /// [`StoreHandle::apply`]: crate::StoreHandle::apply

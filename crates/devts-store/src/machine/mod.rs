@@ -108,6 +108,16 @@ use timers::{PendingTimers, Refusals};
 /// the first start of the new store, put that backup into the empty directory of one of its voters, as a file
 /// named `backup`. `devts restore` cannot do this, because it looks for nodes of the old kind.
 ///
+/// # New commands while a node is down
+///
+/// A new command waits until every running node can decode it.
+///
+/// A command is *new* until it has been applied once, or until all nodes have run with it for five minutes. A
+/// node that is down may return with the previous binary, so a new command waits for it too. `apply` then
+/// returns `Unresponsive`, timers are held back, and the log names the node. The wait for a voter lasts until
+/// it is back or replaced. A node that does not vote is awaited for a minute after a failure, and for 10 s
+/// after a graceful stop. All other commands keep working while a minority of the voters is down.
+///
 /// [`StoreHandle::apply`]: super::StoreHandle::apply
 /// [`StoreError::NotYet`]: super::StoreError::NotYet
 #[diagnostic::on_unimplemented(note = "if `{Self}` is a `DiskMachine`, write `OnDisk<{Self}>`")]
@@ -122,10 +132,33 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// to add its own length. So the state can overshoot, and a command that adds much more than its length
     /// must check the size itself.
     ///
-    /// A node needs memory for two copies of the state. From 4 MiB on, it keeps the encoding in files. See
-    /// "Large states" in the manual for the disk space, and for what the allocator may retain.
+    /// A node needs memory for two copies of the state. See "Large states" in the manual for the disk space.
     ///
     /// A backup that is uploaded for a restore can have twice this size, plus 64 MiB.
+    ///
+    /// # Scratch files and the allocator
+    ///
+    /// From an encoded size of 4 MiB, a node keeps the encoding in scratch files in its data directory. They
+    /// are unlinked, so `df` counts them and `du` does not. If the disk is full or a scratch file is damaged,
+    /// the node logs a warning and keeps the encoding in memory until it restarts. That takes up to five
+    /// times the encoded size in addition.
+    ///
+    /// The allocator of glibc keeps freed memory in a separate arena for each thread, so it can retain a
+    /// state that a snapshot has replaced. Either start the process with `MALLOC_ARENA_MAX=1`, which makes
+    /// threads contend for one arena, or allow three times the in-memory size.
+    ///
+    /// # The retained log
+    ///
+    /// For a follower that is absent or behind, each node of a `Machine` retains about as much Raft log as
+    /// the state is large, and at least 4 MiB. A follower that has missed more gets a snapshot. While a
+    /// follower catches up, the leader retains up to four times the state, or a quarter of `MAX_BYTES` if
+    /// that is more. For a disk machine, `LOG_BYTES` sets both amounts. A node that is short of space deletes
+    /// its retained log, and retains none for at least ten minutes.
+    ///
+    /// Retaining the log writes each command a second time, so nodes stop doing so while all followers keep
+    /// up. A follower whose disk is put back from an older copy may then need a snapshot. After a node has
+    /// restarted, or another has left the store, an absent node may still return. The log is therefore
+    /// retained until that node would need a snapshot anyway.
     const MAX_BYTES: usize = 256 << 20;
     /// The maximum size of a command, encoded as CBOR. The default is 1 MiB, and it can be raised to 8 MiB.
     ///

@@ -22,7 +22,7 @@ pub(crate) struct Skips {
 
 #[derive(Debug, Default)]
 struct Lists {
-    /// The ids in `DEVTS_SKIP`.
+    /// See [`devts::Cluster::skipped_commands`].
     requested: BTreeSet<u64>,
     /// The requested ids that [`Skips::take_fulfilled`] has returned.
     fulfilled: BTreeSet<u64>,

@@ -336,11 +336,8 @@ impl Cluster {
         self.core.joining.stores.zone.as_deref()
     }
 
-    /// Returns the ids of the commands that an operator has listed in `DEVTS_SKIP`.
-    ///
-    /// A store skips these commands instead of applying them, which gets it past one that fails on every
-    /// replica. Unlike the other variables, this one is also read by a node that has no
-    /// [`Process`](crate::Process).
+    /// Returns the ids of the commands that are listed in
+    /// [`Builder::skip_commands`](crate::Builder::skip_commands) or `DEVTS_SKIP`.
     pub fn skipped_commands(&self) -> &[u64] {
         &self.core.joining.stores.skip
     }

@@ -157,6 +157,62 @@ pub use devts_macros::Event;
 /// | `#[snapshot(in_background)]` | as above | Another thread encodes the result, which should be a cheap copy. See [`Events::snapshot_in_background`](crate::handlers::Events::snapshot_in_background). |
 /// | `#[restore(in_steps)]`, `#[merge(in_steps)]` | `fn (&mut self, S) -> Option<S>`, or `Result<Option<S>>` | Another thread decodes the snapshot. The method applies a part of it, and is called again with the rest that it returns. See [`Events::restore_in_steps`](crate::handlers::Events::restore_in_steps). |
 ///
+/// These variants do not change the encoding, so you can add them in a rolling upgrade.
+///
+/// ```
+/// use devts::Node;
+/// use serde::{Deserialize, Serialize, Serializer};
+/// use std::collections::BTreeSet;
+/// use std::sync::Arc;
+///
+/// /// One of many parts of the set. `Arc::make_mut` copies it only if a snapshot shares it.
+/// #[derive(Clone, Default, Deserialize)]
+/// #[serde(from = "BTreeSet<String>")]
+/// struct Shard(Arc<BTreeSet<String>>);
+///
+/// impl From<BTreeSet<String>> for Shard {
+///     fn from(tags: BTreeSet<String>) -> Shard {
+///         Shard(Arc::new(tags))
+///     }
+/// }
+///
+/// impl Serialize for Shard {
+///     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+///         self.0.serialize(serializer)
+///     }
+/// }
+///
+/// /// Every node has the same number of shards, and a tag's `devts::toolkit::key_hash` selects one.
+/// struct Tags(Vec<Shard>);
+///
+/// #[devts::node("tags")]
+/// impl Node for Tags {
+///     // Only this clone runs in a turn. Another thread encodes it.
+///     #[snapshot(in_background)]
+///     fn snapshot(&self) -> Vec<Shard> {
+///         self.0.clone()
+///     }
+///
+///     // Another thread has decoded the snapshot, and one step is enough.
+///     #[restore(in_steps)]
+///     fn restore(&mut self, shards: Vec<Shard>) -> Option<Vec<Shard>> {
+///         self.0 = shards;
+///         None
+///     }
+///
+///     // Each call merges one shard, and returns the rest for the next call.
+///     #[merge(in_steps)]
+///     fn merge(&mut self, mut shards: Vec<Shard>) -> Option<Vec<Shard>> {
+///         let last = shards.pop()?;
+///         Arc::make_mut(&mut self.0[shards.len()].0).extend(last.0.iter().cloned());
+///         Some(shards)
+///     }
+/// }
+/// ```
+///
+/// Events and calls from other nodes wait for the last step. A reader keeps reading during the whole
+/// transfer, so each step must leave a valid state. A step that fails does not undo the earlier ones.
+///
 /// # Parts
 ///
 /// `#[devts::node("kind", parts(field = "wire.name", ..))]` registers fields that are [parts](crate::parts),

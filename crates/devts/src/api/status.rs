@@ -26,6 +26,8 @@ impl Cluster {
     /// [`membership`](Cluster::membership) reports nothing. It is cheap to call often, because only the
     /// latest value is sent, at most ten times a second, and less often among more than 20 members.
     ///
+    /// A status is not persisted, so a restarted node has none until it sets one.
+    ///
     /// # Errors
     ///
     /// Fails if the encoded value exceeds 256 bytes, if it cannot be serialized, or if the node is stopping.

@@ -68,6 +68,13 @@ impl Process {
     /// # Errors
     ///
     /// Returns the reasons why the process cannot serve.
+    ///
+    /// # After a partition
+    ///
+    /// The instances on the smaller side are not ready until they have caught up. After an even split, the
+    /// side that is missing more events is not ready. If every instance was cut off from all others, none is
+    /// ready until it has caught up. An instance whose catch-up makes no progress logs a warning and becomes
+    /// ready anyway.
     pub fn can_serve(&self) -> Result<(), NotReady> {
         self.check(|objection| !objection.can_serve)
     }

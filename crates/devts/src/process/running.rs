@@ -93,6 +93,28 @@ impl Process {
     ///
     /// Dropping the future drops `server` and leaves the remaining nodes running. Call [`Process::stop`] to
     /// stop them.
+    ///
+    /// # The time that a stop needs
+    ///
+    /// All steps and nodes share one deadline, and each step can use the time that the earlier ones have
+    /// left:
+    ///
+    /// | Step | Ends at the latest | By default, after the signal |
+    /// |---|---|---|
+    /// | Requests | After the drain timeout, plus 5 s | 10 s |
+    /// | Jobs, scheduled runs and stop guards | After the longest grace period, plus 2 s | 22 s |
+    /// | Handing over votes and rate limits | 4 s before the deadline | 25 s |
+    /// | Leaving the cluster | At the deadline | 29 s |
+    ///
+    /// If one of the first two steps may take more than 22 s, the deadline moves with it. A raised
+    /// `stop_timeout`, and its extra time for writing a large state, come on top.
+    ///
+    /// A store that keeps its quorum without this instance waits only 12 s for the vote to move. A leader in
+    /// the middle of a change of voters gets the full time.
+    ///
+    /// For longer requests, raise the drain timeout, and give the server [`ctrl_c`](crate::ctrl_c) as its
+    /// shutdown signal. It then refuses new connections immediately, and has the whole drain timeout for its
+    /// last requests.
     pub async fn run_until(&self, server: impl IntoFuture<Output: Outcome>) -> Result {
         let nodes = self.nodes();
         if self.0.early_signal.is_set() {

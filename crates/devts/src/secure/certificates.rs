@@ -53,6 +53,24 @@ const MAX_CHAIN: usize = 12 * 1024;
 ///     .await?;
 /// # Ok(node.stop().await?) }
 /// ```
+///
+/// # Derived ids
+///
+/// A bound certificate is also valid for 65 536 ids that are computed from its node id. The other nodes of
+/// the instance use these, and so does the `devts` command. Peers refuse the certificate under any other id
+/// with `IdMismatch`. Assign the ids yourself instead of signing whichever id a request contains, because a
+/// requester could choose an id whose block covers another machine's nodes.
+///
+/// To admit or refuse a particular bound certificate under all its ids, test its name, as in
+/// `peer.has_name("urn:devts:node:0000000000000001")`. A rule that refuses the certificate's id in `peer.id`
+/// also refuses all its derived ids: a node with a derived id is admitted only if the rule accepts both the
+/// certificate's id and the node's own.
+///
+/// # Using an existing CA
+///
+/// `ca.pem` can contain several CAs. Put intermediate certificates in `node.pem`. If a certificate has an
+/// extended key usage, it must include both `serverAuth` and `clientAuth`. Prefer Ed25519 or ECDSA keys,
+/// because RSA makes handshakes much slower.
 #[derive(Clone)]
 pub struct Certificates(Arc<Inner>);
 

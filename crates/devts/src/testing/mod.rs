@@ -45,6 +45,12 @@ const STATE: &str = "(state)";
 ///
 /// Panics if a schema has changed without a new version, if a type panics while deserializing
 /// [samples](trait@crate::Event#samples), or if the file cannot be read or written.
+///
+/// # Limits
+///
+/// devts discovers a schema by deserializing sample values. A type with strict validation, such as an order
+/// number of the form `A-1234`, may reject all samples, and changes to the elements after it can then go
+/// undetected. The node logs these types at startup. Make them the last field of a struct.
 pub fn assert_events_locked<N: Node>(path: impl AsRef<Path>) {
     check::<N>(path.as_ref(), std::env::var_os("CI").is_some());
 }

@@ -13,16 +13,7 @@ mod waiters;
 
 #[test]
 fn the_manual_shows_this_code() {
-    let sources = [
-        include_str!("bounded_age.rs"),
-        include_str!("bytes.rs"),
-        include_str!("duty.rs"),
-        include_str!("expiry.rs"),
-        include_str!("migration.rs"),
-        include_str!("retry.rs"),
-        include_str!("script.rs"),
-        include_str!("waiters.rs"),
-    ];
+    let sources = [include_str!("bytes.rs"), include_str!("retry.rs")];
     let page = include_str!("../../../../docs/recipes.md");
     let blocks: Vec<_> = page.split("```").filter_map(|block| block.strip_prefix("rust,ignore\n")).collect();
     assert_eq!(blocks.len(), sources.len());

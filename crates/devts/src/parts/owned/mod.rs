@@ -41,6 +41,18 @@ const CHANGES_PER_TURN: usize = 1024;
 /// The entries are eventually consistent, and all operations are local. A member lists its own entries and
 /// those of the members in its view. Entries therefore disappear when their member stops, fails or is
 /// partitioned away, and return when the partition heals. See the [module](super) for an example.
+///
+/// # Rules
+///
+/// - A part communicates only with the parts of the same wire name, on members of the same kind. You can
+///   rename its field, but not its wire name.
+/// - You can use a part in handlers, in closures, and in the hooks from `joined` to `stopping`. While a node
+///   replays its journal, the operations of an `Owned` fail with `NotStarted`.
+/// - A handler cannot await the `update` of an entry's guard, so it calls [`Owned::update`].
+/// - A part is not stored. Leave it out of `snapshot`, and do not replace it in `restore`.
+/// - Values are encoded in CBOR, so a rolling upgrade can add a field that is marked `#[serde(default)]`. An
+///   entry's `value` is a `Result`, because a member with another binary may have stored a value that this
+///   one cannot decode.
 pub struct Owned<T> {
     pub(super) entries: Entries,
     value: PhantomData<fn(T) -> T>,

@@ -10,6 +10,34 @@ use std::sync::Arc;
 ///
 /// A value of this type is a running instance, and holds the handles of its nodes. All methods run on the
 /// instance's machine, so a crash cancels them.
+///
+/// # What a run does
+///
+/// Each run starts on the old release, goes through some of these deployments in random order, and ends on
+/// the new release:
+///
+/// | Deployment | What happens |
+/// |---|---|
+/// | Rolling upgrade, rollback | One instance at a time restarts with its disk. Some are reversed half-way |
+/// | Replacement | Instances with new addresses and empty disks take over, one at a time or all together. This can also be the upgrade, but never a rollback |
+///
+/// The simulated platform sends SIGTERM only while all instances pass `can_serve()`, and SIGKILL 30 s later.
+/// The usual faults occur meanwhile, and in a third of the runs all machines are short of CPU time
+/// throughout. A fault of `n1` also affects its replacements, which are `n4`, `n7` and so on if there are
+/// three instances.
+///
+/// | A run fails if | Except |
+/// |---|---|
+/// | An instance exits unasked | After a full disk, a retryable error of a join, `Minority` or `ClockSetBack`. It is then restarted |
+/// | A stop returns an error, or needs SIGKILL | During or just after an outage, such as a partition or a crash. A busy machine is no outage |
+/// | A deployment stalls, or an instance accepts no write in the end | |
+/// | After a rollback, a key from before the first deployment is missing | If the old release has no `read` |
+/// | An acknowledged write is missing or has changed, or the replicas differ | |
+///
+/// An outage can keep a stopping instance from handing over its data. The simulator then keeps the disk,
+/// restarts the instance, and replaces it after the outage. Your platform may delete the disk instead.
+///
+/// In a failure report, `seen` lists the deployments, and `notes` the last starts and stops.
 pub trait Release: Sized + Send + Sync + 'static {
     /// Whether the previous release can return after all instances have run this one.
     ///
