@@ -3,6 +3,7 @@
 
     .ci/mutate.py                 all mistakes, after the unchanged code, which must pass
     .ci/mutate.py --only NAME     mistakes with this part in their name
+    .ci/mutate.py --shard 2 16    the second of 16 equal shares of the mistakes
     .ci/mutate.py --rest          mistakes that no run on this machine has found yet
     .ci/mutate.py --open          mistakes that no test is known to find
     .ci/mutate.py --list          names only
@@ -216,6 +217,7 @@ def try_all(chosen):
 def arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", metavar="NAME", default="")
+    parser.add_argument("--shard", nargs=2, type=int, metavar=("NUMBER", "COUNT"), default=(1, 1))
     for name in ("rest", "open", "check", "list", "write"):
         parser.add_argument(f"--{name}", action="store_true")
     return parser.parse_args()
@@ -229,7 +231,10 @@ def main():
         PAGE.write_text(updated(PAGE.read_text(), kept()))
         return None
     found = kept() if options.rest else {}
-    listed = OPEN if options.open else MUTATIONS + TESTED
+    number, count = options.shard
+    if not 1 <= number <= count:
+        return f"there is no shard {number} of {count}"
+    listed = (OPEN if options.open else MUTATIONS + TESTED)[number - 1::count]
     chosen = [mutation for mutation in listed if options.only in mutation[0] and key(mutation) not in found]
     if options.list:
         return print("\n".join(f"{mutation[0]:26} {mutation[4]}" for mutation in chosen))
@@ -241,7 +246,7 @@ def main():
         return outdated
     if not options.only and not options.rest and not options.open:
         say(f"the unchanged code: {SEEDS} seeds, and the tests")
-        for problem, report in [soak(), *map(test, sorted({mutation[5] for mutation in TESTED}))]:
+        for problem, report in [soak(), *map(test, sorted({mutation[5] for mutation in chosen if mutation in TESTED}))]:
             if problem or report:
                 return f"the unchanged code does not pass: {problem or report}"
     return "\n".join(try_all(chosen)) or None

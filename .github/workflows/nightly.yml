@@ -10,32 +10,29 @@ jobs:
   release:
     runs-on: ubuntu-latest
     timeout-minutes: 360
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [raft, store, nodes, soak, services, deployments, packages]
     steps:
       - uses: actions/checkout@v4
-      - run: .ci/release
-  soak:
-    runs-on: ubuntu-latest
-    timeout-minutes: 300
-    steps:
-      - uses: actions/checkout@v4
-      - name: ten thousand seeds of 5 to 20 nodes
-        run: cargo run --release -p devts-rigs -- soak 10000
-      - name: twenty seeds of 64 nodes
-        run: cargo run --release -p devts-rigs -- soak 20 large
-  store:
-    runs-on: ubuntu-latest
-    timeout-minutes: 360
-    steps:
-      - uses: actions/checkout@v4
-      - name: a thousand seeds of the store
-        run: DEVTS_SIM_RUNS=1000 cargo test --release --no-fail-fast -p devts-store --lib --test quick --test it -- --include-ignored
+      - run: .ci/release --times 10 ${{ matrix.part }}
   busy:
     runs-on: ubuntu-latest
-    timeout-minutes: 180
+    timeout-minutes: 300
+    strategy:
+      fail-fast: false
+      matrix:
+        tests:
+          - --package devts
+          - --package devts-nodes
+          - --package devts-proto
+          - --package devts-store
+          - --exclude=devts{,-nodes,-proto,-store}
     steps:
       - uses: actions/checkout@v4
-      - name: all tests on a busy machine, and on one core
-        run: .ci/busy 5
+      - name: the tests on a busy machine, and on one core
+        run: .ci/busy 5 ${{ matrix.tests }}
   killed:
     runs-on: ubuntu-latest
     timeout-minutes: 30
@@ -102,7 +99,11 @@ jobs:
           for port in 8080 8081 8082; do curl -fsS --retry 60 --retry-delay 1 --retry-all-errors localhost:$port/ready; done
   mistakes:
     runs-on: ubuntu-latest
-    timeout-minutes: 180
+    timeout-minutes: 360 # each mistake needs a build
+    strategy:
+      fail-fast: false
+      matrix:
+        shard: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]
     steps:
       - uses: actions/checkout@v4
-      - run: python3 .ci/mutate.py
+      - run: python3 .ci/mutate.py --shard ${{ matrix.shard }} ${{ strategy.job-total }}
