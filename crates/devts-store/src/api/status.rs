@@ -31,7 +31,8 @@ impl<M: Machine> StoreHandle<M> {
     /// Returns the voters in this node's Raft log, including those that are down. It waits for no peer.
     ///
     /// The list is empty until the node has joined a store, and can be outdated while the node is cut off.
-    /// While a vote is moving, it has the previous voters.
+    /// While a vote is moving, it has the previous voters. Right after a start, peers count as down until
+    /// they have introduced themselves.
     ///
     /// # Examples
     ///

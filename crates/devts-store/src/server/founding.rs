@@ -67,8 +67,9 @@ impl Known {
         match obstacle {
             Obstacle::Forbidden => format!(
                 "no instance has the store's data, and an empty store is forbidden by {no_bootstrap} or {}. Start \
-                 the instances that have the data, or restore a backup. If this release adds the store, as a \
-                 first `Streams::start` does, or if it should start empty, deploy once without that setting",
+                 the instances that have the data or a database to import, or restore a backup. If the \
+                 store is new and should start empty, as after a first `Streams::start`, deploy once \
+                 without that setting",
                 Setting::StartAlone.name_on(cx)
             ),
             Obstacle::DataOnNonVoter(disk) => format!(

@@ -243,7 +243,7 @@ pub(super) fn explain(source: DataError, Directory { path, .. }: &Directory) -> 
     };
     devts::Error::msg(format!(
         "data in {}: {what}. Start this node with an empty directory, and it will get the data from the other \
-         nodes",
+         nodes. If it is the only one, keep these files, and restore a backup",
         path.display()
     ))
 }

@@ -69,6 +69,7 @@ impl Process {
             return Err(JoinError::config(if settings.has_variables { SEEDS } else { "seeds" }, must));
         }
         settings.apply_access(&mut options);
+        options.unjoined = self.0.unjoined.clone();
         if options.bind.is_none() && options.security.is_some() {
             let runtime =
                 options.runtime.take().map_or_else(runtimes::choose, Ok).map_err(JoinError::NoRuntime)?;

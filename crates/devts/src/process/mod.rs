@@ -29,6 +29,7 @@ use crate::node_core::Core;
 use crate::start::builder::{Builder, Starter, join};
 use crate::start::inherited::Inherited;
 use crate::start::seeds::ToSeeds;
+use crate::start::unjoined::Unjoined;
 use crate::sync::latch::Latch;
 use crate::sync::lock;
 use crate::sync::oneshot::Sender;
@@ -90,6 +91,7 @@ pub struct Process(Arc<Shared>);
 
 struct Shared {
     port: Arc<Port>,
+    unjoined: Arc<Unjoined>,
     /// Held during each join, because a node inherits its settings from the nodes before it.
     join_order: futures_util::lock::Mutex<()>,
     state: Mutex<State>,
@@ -228,6 +230,7 @@ impl Process {
         };
         Process(Arc::new(Shared {
             port: Arc::default(),
+            unjoined: Arc::default(),
             join_order: futures_util::lock::Mutex::new(()),
             state: Mutex::new(state),
             early_signal: Latch::default(),
@@ -275,7 +278,8 @@ impl Process {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the join future stops the node that was joining, and no other.
+    /// Dropping the join future stops the node that was joining, and no other. [`Process::stop`] waits for
+    /// it.
     pub fn join<N: Node>(&self, node: N) -> Builder<N> {
         join((), node).started_by(self.starter())
     }

@@ -50,6 +50,7 @@ impl Process {
         }
         self.warn_if_kind_repeats(&options.kind);
         options.port = Some(self.0.port.clone());
+        options.unjoined = self.0.unjoined.clone();
         let inherited = lock(&self.0.state).inherited.clone();
         let address = self.0.port.endpoint().map(|endpoint| endpoint.address);
         let core = match inherited.zip(address) {
@@ -117,6 +118,7 @@ impl Process {
         }
         state.nodes.retain(|node| !node.has_stopped_on_request());
         state.nodes.push(core.clone());
+        self.0.unjoined.remove(core);
         let watchers = std::mem::take(&mut state.on_join);
         drop(state);
         watchers.into_iter().for_each(|watcher| watcher.send(()));

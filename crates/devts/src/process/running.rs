@@ -13,7 +13,7 @@ use crate::sync::lock;
 use crate::sync::oneshot::oneshot;
 use devts_proto::claim::GUEST;
 use futures_util::FutureExt;
-use futures_util::future::{Either, select, select_all};
+use futures_util::future::{Either, join, select, select_all};
 use log::Level;
 use std::error::Error as StdError;
 use std::future::pending;
@@ -181,7 +181,7 @@ impl Process {
         self.0.shutdown.wait()
     }
 
-    /// Stops all nodes and waits until they have left the cluster.
+    /// Stops all nodes and waits until they have left the cluster. A pending join fails.
     ///
     /// Work that holds a [stop guard](Cluster::delay_stop), such as a running scheduled job, finishes first,
     /// while all nodes are still working. Then the nodes stop in the reverse of the order in which they
@@ -209,7 +209,7 @@ impl Process {
             self.begin_stopping();
             self.0.shutdown.set();
             let nodes: Vec<Cluster> = self.nodes().into_iter().rev().map(|core| Cluster { core }).collect();
-            stop_all(&nodes.iter().collect::<Vec<_>>()).await
+            join(self.0.unjoined.stop(), stop_all(&nodes.iter().collect::<Vec<_>>())).await.1
         })
     }
 

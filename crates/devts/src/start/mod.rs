@@ -23,6 +23,7 @@ pub(crate) mod skip;
 pub(crate) mod state_slot;
 mod store_options;
 mod supervise;
+pub(crate) mod unjoined;
 
 use crate::config::OnMinority;
 use crate::dispatch::any_node::NewNode;
@@ -74,6 +75,7 @@ pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Cor
     let must_join = options.must_join;
     let may_wait_for_others = must_join || options.config.engine.expect > 0;
     let must_be_reached = must_join && options.advertise.is_some();
+    let unjoined = options.unjoined.clone();
     let joined = oneshot();
     let dialled_back = oneshot();
     let core = launch::launch(
@@ -85,6 +87,7 @@ pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Cor
         endpoint,
         (joined.0, dialled_back.0),
     )?;
+    unjoined.add(&core);
     let joining = Joining::new(core.clone(), until);
     let dialled_back = must_be_reached.then_some(dialled_back.1);
     if let Err(error) = joining.wait(joined.1, dialled_back, may_wait_for_others.then_some(seeds)).await {

@@ -13,6 +13,7 @@ use crate::node_core::join_error::JoinError;
 use crate::node_core::joining::StoreSettings;
 use crate::secure::Protection;
 use crate::start::admission::Admission;
+use crate::start::unjoined::Unjoined;
 use crate::text::address;
 use devts_proto::NodeId;
 use devts_proto::claim::GUEST;
@@ -59,6 +60,8 @@ pub(crate) struct Options {
     pub(crate) advertise: Option<String>,
     /// The port that the node shares with the other nodes of its `Process`.
     pub(crate) port: Option<Arc<Port>>,
+    /// Shared with the node's `Process`, if it has one.
+    pub(crate) unjoined: Arc<Unjoined>,
     pub(crate) config: Config,
     /// Whether the user has replaced `config`, so that it is not inherited within a `Process`.
     pub(crate) has_own_config: bool,
@@ -98,6 +101,7 @@ impl Options {
             bind: None,
             advertise: None,
             port: None,
+            unjoined: Arc::default(),
             config: Config::default(),
             has_own_config: false,
             runtime: None,

@@ -61,7 +61,7 @@ fn guarded_service_gets_an_empty_history_only_once_the_guard_is_lifted() {
         web.services.backups().restore(&without_streams).await?;
         instances.sleep(10 * SECOND).await;
         let reason = instances.0.process(0).unwrap().can_serve().unwrap_err().to_string();
-        assert!(reason.contains("If this release adds the store"), "{reason}");
+        assert!(reason.contains("If the store is new and should start empty"), "{reason}");
 
         may_bootstrap.set(true);
         for instance in 0..3 {

@@ -17,6 +17,7 @@ in_virtual_time!(
     run_until_returns_the_error_of_a_node_that_joined_later,
     process_is_ready_only_while_all_its_nodes_are,
     join_that_overlaps_a_stop_leaves_no_node_running,
+    stop_ends_a_join_that_waits_for_a_majority,
 );
 
 type Log = Arc<Mutex<Vec<&'static str>>>;
@@ -121,6 +122,19 @@ async fn process_is_ready_only_while_all_its_nodes_are(runtime: ArcRuntime) {
     slow.stopped().await.unwrap_err();
     assert_eq!(process.ready().unwrap_err().kind(), Some("slow-starter"));
     assert!(process.stop().await.unwrap_err().to_string().contains("broken"));
+}
+
+async fn stop_ends_a_join_that_waits_for_a_majority(runtime: ArcRuntime) {
+    let address = runtime.transport().listen(([127, 0, 0, 1], 0).into()).await.unwrap().address();
+    let process = Process::new(address);
+    let stop = async {
+        runtime.sleep(Duration::from_secs(1)).await;
+        process.stop().await.unwrap();
+        runtime.transport().listen(address).await.unwrap();
+    };
+    let waiting = process.join(Cache).runtime(runtime.clone()).bind(address).expect(3);
+    let (joined, ()) = join(waiting.into_future(), stop).await;
+    assert!(matches!(joined, Err(JoinError::Stopped)), "{joined:?}");
 }
 
 async fn join_that_overlaps_a_stop_leaves_no_node_running(runtime: ArcRuntime) {
