@@ -22,7 +22,6 @@ use beside::{BULK, RATE};
 use chart::{Panel, Scale, Series};
 use devts::Result;
 use large::{EMITTERS, Large};
-use std::path::Path;
 use std::time::Duration;
 
 /// The minimum cluster size. The cluster needs nodes besides the emitters, because some are killed.
@@ -46,8 +45,7 @@ fn main() -> Result {
     }
     trouble()?;
     if !words.is_empty() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/delivery.svg");
-        std::fs::write(path, picture(&measured))?;
+        std::fs::write("delivery.svg", picture(&measured))?;
     }
     Ok(())
 }
