@@ -64,7 +64,10 @@ fn instance_that_has_lost_its_disk_waits_for_peers_that_list_it() {
     with_hosts(7, async |world, hosts| {
         start_single(&process(&hosts[0], "n1:4000")).await?;
         start_learner(&hosts[1]).await?;
+        world.sleep(5 * SECOND).await;
         world.apply(&Fault::kill(hosts[0].id()))?;
+        // The wait is short, so it helps only if the peer redials meanwhile, as it does after this downtime.
+        world.sleep(3 * SECOND / 10).await;
         let wiped = start_single(&process(&hosts[0].start(), "n1:4000").with_data("empty")).await?;
         assert_eq!(wiped.apply(Order::Tea(1)).await, Err(StoreError::NoMajority));
         Ok(())

@@ -147,6 +147,11 @@ impl Settings {
         options.bind = options.bind.take().or_else(|| self.bind.clone());
         options.advertise = options.advertise.take().or_else(|| self.advertise.clone());
         if !self.has_variables {
+            // A library must not fail because of the environment of the program that uses it.
+            match skip::from_env() {
+                Ok(ids) => skip::add(&mut options.skip, ids),
+                Err(error) => log::warn!(target: "devts", "ignoring an invalid variable: {error}"),
+            }
             return Ok(());
         }
         if self.runs_alone() && self.cluster.is_some() && !has_expect {

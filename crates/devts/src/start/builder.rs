@@ -14,6 +14,7 @@ use crate::start;
 use crate::start::admission::{Admission, Peer};
 use crate::start::options::Options;
 use crate::start::seeds::ToSeeds;
+use crate::start::skip;
 use devts_proto::NodeId;
 use devts_proto::claim::GUEST;
 use devts_rt::{BoxFuture, Runtime, Transport};
@@ -108,8 +109,11 @@ pub struct Builder<N> {
 pub(crate) type Starter = Box<dyn FnOnce(Options, NewNode) -> BoxFuture<Result<Arc<Core>, JoinError>> + Send>;
 
 #[inline(never)] // so that the start of a node is compiled in this crate
-fn start_alone(options: Options, node: NewNode) -> BoxFuture<Result<Arc<Core>, JoinError>> {
-    Box::pin(start::start(options, node))
+fn start_alone(mut options: Options, node: NewNode) -> BoxFuture<Result<Arc<Core>, JoinError>> {
+    Box::pin(async move {
+        skip::add(&mut options.skip, skip::from_env().map_err(JoinError::Config)?);
+        start::start(options, node).await
+    })
 }
 
 impl<N> fmt::Debug for Builder<N> {

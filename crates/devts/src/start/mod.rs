@@ -46,7 +46,6 @@ use std::sync::Arc;
 pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Core>, JoinError> {
     options::apply_overrides(&mut options).map_err(JoinError::Config)?;
     options::check(&options, &node.state_hooks)?;
-    skip::complete(&mut options);
     if options.kind == GUEST {
         (options.config.engine.expect, options.on_minority) = (0, OnMinority::Continue); // a guest never founds a cluster
     }

@@ -1,26 +1,19 @@
 //! Parses `DEVTS_SKIP`: the ids of the commands that the stores of this process must not apply.
 
-use super::options::Options;
+use crate::config::ConfigError;
 use crate::text::secret::{HIDDEN, looks_secret};
 
 pub(crate) const SKIP: &str = "DEVTS_SKIP";
 pub(crate) const FORMAT: &str = "ids of 16 hexadecimal digits from the error of a store, separated by commas";
 
-/// Adds the ids in the variable, unless the node's process has read its variables itself.
-///
-/// This is the only variable that affects a program which is configured in code. An operator needs it when
-/// the program cannot start, so it must work without a new binary.
-pub(super) fn complete(options: &mut Options) {
-    if options.has_variables {
-        return;
-    }
-    match parse(&std::env::var_os(SKIP).unwrap_or_default().to_string_lossy()) {
-        Ok(ids) => add(&mut options.skip, ids),
-        Err(text) => {
-            let text = if looks_secret(text) { HIDDEN } else { text };
-            log::warn!(target: "devts", "ignoring {SKIP}, which contains {text:?}: set it to {FORMAT}");
-        }
-    }
+/// Reads the variable for a node that is configured in code. An operator needs the setting when the program
+/// cannot start, so it must work without a new binary.
+pub(crate) fn from_env() -> Result<Vec<u64>, ConfigError> {
+    let list = std::env::var_os(SKIP).unwrap_or_default();
+    parse(&list.to_string_lossy()).map_err(|text| {
+        let text = if looks_secret(text) { HIDDEN } else { text };
+        ConfigError { field: SKIP.into(), must: format!("{FORMAT}, and it contains {text:?}") }
+    })
 }
 
 /// Appends the ids that are not listed yet.
