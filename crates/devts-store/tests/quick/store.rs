@@ -2,7 +2,7 @@
 
 use crate::lease_work::{all_compete, check_mutual_exclusion};
 use crate::logs;
-use crate::recovery::must_recover;
+use crate::recovery::{must_recover, wait_until_all_work};
 use crate::stores::{leader, start, start_in, store_on};
 use crate::workload::completes_within;
 use devts::Result;
@@ -200,6 +200,17 @@ fn a_clean_stop_hands_the_lease_over() {
     });
 }
 
+/// Returns whether both other nodes are known to have a vote, so that this one's disk is expendable.
+async fn do_others_vote(run: &Run<Store>, node: usize) -> bool {
+    for other in (0..3).filter(|other| *other != node) {
+        let Some(store) = run.node(other).map(StoreHandle::from) else { return false };
+        if !store.local_status().await.is_ok_and(|status| status.votes) {
+            return false;
+        }
+    }
+    true
+}
+
 /// Replaces disks under all other faults. Losing two disks at once may halt the store, but must never produce
 /// a wrong result. The third node keeps its disk, because three empty disks would bootstrap a new store.
 #[test]
@@ -209,19 +220,20 @@ fn store_stays_linearizable_while_disks_are_replaced() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         let disks = replaceable(sim);
         sim.faults(Faults::all());
-        must_recover(sim);
         sim.lasting(Duration::from_secs(150));
         for name in 1..=2 {
             let answered = answered.clone();
             sim.workload(move |run| client(run, name, answered));
         }
         sim.workload(async move |run: Run<Store>| {
+            let mut keeps_quorum = true;
             loop {
                 run.sleep(Duration::from_millis(20_000 + run.below(20_000))).await;
                 if run.is_over() {
-                    return Ok(());
+                    return if keeps_quorum { wait_until_all_work(run.cluster()).await } else { Ok(()) };
                 }
                 let node = run.below(2) as usize;
+                keeps_quorum &= do_others_vote(&run, node).await;
                 run.note(format_args!("n{} gets an empty disk", node + 1));
                 run.kill(node);
                 disks.with(|disks| disks[node] += 1);
