@@ -210,6 +210,7 @@ impl Engine {
             self.rpc.session_ended(&mut self.env, node, ended, Undeliverable::PeerDown);
         }
         self.detector.record_failure(&self.env, node);
+        self.join.on_member_removed(&self.env);
         let life = claim.life;
         self.env.report_verdict(ChangeKind::Failed, claim, Some(verdict));
         self.events.on_origin_departed(&mut self.env, life);
@@ -265,6 +266,7 @@ impl Engine {
 
     /// Handles a member's graceful departure.
     fn member_left(&mut self, claim: Claim) {
+        self.join.on_member_removed(&self.env);
         let life = claim.life;
         self.untrack(life, Undeliverable::PeerDown);
         self.detector.evidence.note(self.env.now, life.node, What::Left);

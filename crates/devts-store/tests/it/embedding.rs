@@ -59,19 +59,36 @@ async fn start_learner(host: &sim::Machine) -> Result {
     Ok(())
 }
 
-#[test]
-fn instance_that_has_lost_its_disk_waits_for_peers_that_list_it() {
+/// Restarts the only voter with an empty directory. Its `seeds` do not list the learner, which has the data.
+fn lose_disk_beside_learner(seeds: &str, downtime_ms: u32, is_killed: bool) {
     with_hosts(7, async |world, hosts| {
-        start_single(&process(&hosts[0], "n1:4000")).await?;
+        start_single(&process(&hosts[0], seeds)).await?;
         start_learner(&hosts[1]).await?;
-        world.sleep(5 * SECOND).await;
+        // After an ordinary restart, the learner may not know to which node its seed leads.
         world.apply(&Fault::kill(hosts[0].id()))?;
-        // The wait is short, so it helps only if the peer redials meanwhile, as it does after this downtime.
-        world.sleep(3 * SECOND / 10).await;
-        let wiped = start_single(&process(&hosts[0].start(), "n1:4000").with_data("empty")).await?;
-        assert_eq!(wiped.apply(Order::Tea(1)).await, Err(StoreError::NoMajority));
+        world.sleep(SECOND).await;
+        let voter = start_single(&process(&hosts[0].start(), seeds)).await?;
+        world.sleep(5 * SECOND).await;
+        if !is_killed {
+            voter.node().stop().await?;
+        }
+        world.apply(&Fault::kill(hosts[0].id()))?;
+        world.sleep(downtime_ms * SECOND / 1000).await;
+        let wiped = start_single(&process(&hosts[0].start(), seeds).with_data("empty")).await?;
+        let result = wiped.apply(Order::Tea(1)).await;
+        assert_eq!(result, Err(StoreError::NoMajority), "{seeds}, {downtime_ms} ms, killed: {is_killed}");
         Ok(())
     });
+}
+
+#[test]
+fn instance_that_has_lost_its_disk_waits_for_peers_that_list_it() {
+    for seeds in ["n1:4000", "n1:4000,n3:4000"] {
+        for downtime_ms in [10, 300, 1_000, 5_000, 100_000] {
+            lose_disk_beside_learner(seeds, downtime_ms, true);
+            lose_disk_beside_learner(seeds, downtime_ms, false);
+        }
+    }
 }
 
 #[test]

@@ -285,6 +285,11 @@ pub(crate) fn is_in_minority(env: &Env) -> bool {
     env.stage == Stage::Member && !is_majority(env, others_of_kind(env))
 }
 
+/// Returns whether this node is a member of a cluster that any single node could found a second time.
+pub(super) fn one_is_majority(env: &Env) -> bool {
+    env.stage == Stage::Member && env.config.expect == 1
+}
+
 /// Returns whether one more node of `kind` would give this member a majority.
 pub(crate) fn completes_majority(env: &Env, kind: &str) -> bool {
     kind == env.members.me().kind && is_majority(env, others_of_kind(env) + 1)

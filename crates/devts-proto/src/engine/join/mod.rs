@@ -26,11 +26,14 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
 use duplicate_id::Duplicates;
-use founding::{Founding, ROUND_INTERVAL};
+use founding::{Founding, ROUND_INTERVAL, one_is_majority};
 use identity::AdmissionHook;
 
 /// Maximum backoff between dials of a seed while this node is alone.
 const MAX_BACKOFF_ALONE: Duration = Duration::from_secs(5);
+/// Maximum backoff between dials of a silent seed, if its node may found a cluster by itself.
+/// That node waits for one round after its start, and may not know this one.
+const MAX_BACKOFF_FOUNDER: Duration = Duration::from_millis(ROUND_INTERVAL.as_millis() as u64 / 2);
 /// Maximum delay between lookups of a name that has never resolved.
 const LOOKUP_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Minimum interval between repeated notices to the user that this node is refused, or that an older process
@@ -260,7 +263,11 @@ impl Join {
 
     fn back_off_seed(&mut self, env: &mut Env, index: usize) {
         let now = env.now;
-        let longest = max_seed_backoff(env);
+        let mut longest = max_seed_backoff(env);
+        let is_silent = matches!(self.seeds[index].status, SeedStatus::NoResponse | SeedStatus::Undecided);
+        if is_silent && one_is_majority(env) {
+            longest = longest.min(MAX_BACKOFF_FOUNDER);
+        }
         let jitter = env.rng.below(512);
         self.seeds[index].redial.back_off(now, longest, jitter);
     }
@@ -380,6 +387,21 @@ impl Join {
         self.seeds[index].checked_at = env.now;
         self.seeds[index].status = SeedStatus::Linked;
         self.seeds[index].redial.delay = env.config.redial.0;
+    }
+
+    /// Resets the backoff of the seeds, if a new node in the place of the removed member could found a
+    /// cluster. Any seed may have led there.
+    ///
+    /// The first dial is delayed, because the driver skips the addresses that are still in its view.
+    pub(super) fn on_member_removed(&mut self, env: &Env) {
+        if one_is_majority(env) {
+            let delay = env.config.redial.0.min(MAX_BACKOFF_FOUNDER);
+            for seed in &mut self.seeds {
+                let is_due_sooner = (env.now..env.now + delay).contains(&seed.redial.at);
+                seed.redial =
+                    Backoff::at(if is_due_sooner { seed.redial.at } else { env.now + delay }, delay);
+            }
+        }
     }
 
     /// Returns whether every seed has been tried and no member is in the process of admitting this node.
