@@ -121,7 +121,7 @@ impl Settings {
         self.seeds.is_empty()
     }
 
-    /// Fills in the options that lead to the cluster, unless the node's builder has set them.
+    /// Fills in the options that apply to guests too, unless the node's builder has set them.
     pub(super) fn apply_access(&self, options: &mut Options) {
         options.has_variables = self.has_variables;
         options.seeds.clone_from(&self.seeds);
@@ -130,6 +130,18 @@ impl Settings {
         }
         options.security = options.security.take().or_else(|| self.security.clone());
         options.runtime = options.runtime.take().or_else(|| self.runtime.clone());
+        skip::add(&mut options.skip, self.commands_to_skip());
+    }
+
+    fn commands_to_skip(&self) -> Vec<u64> {
+        if self.has_variables {
+            return self.skip.clone();
+        }
+        // A library must not fail because of the environment of the program that uses it.
+        skip::from_env().unwrap_or_else(|error| {
+            log::warn!(target: "devts", "ignoring an invalid variable: {error}");
+            Vec::new()
+        })
     }
 
     /// Fills in the options of the first node that its builder has left unset.
@@ -143,15 +155,9 @@ impl Settings {
         options.start_alone = options.start_alone.or(self.start_alone);
         options.vote = options.vote.or(self.vote);
         options.zone = options.zone.take().or_else(|| self.zone.clone());
-        skip::add(&mut options.skip, self.skip.iter().copied());
         options.bind = options.bind.take().or_else(|| self.bind.clone());
         options.advertise = options.advertise.take().or_else(|| self.advertise.clone());
         if !self.has_variables {
-            // A library must not fail because of the environment of the program that uses it.
-            match skip::from_env() {
-                Ok(ids) => skip::add(&mut options.skip, ids),
-                Err(error) => log::warn!(target: "devts", "ignoring an invalid variable: {error}"),
-            }
             return Ok(());
         }
         if self.runs_alone() && self.cluster.is_some() && !has_expect {

@@ -12,14 +12,19 @@ fn skipped_commands_add_up_and_an_invalid_variable_is_ignored() -> Result {
         let world = World::new(1);
         let process = Process::new(()).with_runtime(world.machine("n1"));
         let joins = async {
-            process.join(Cache).skip_commands([1]).await?;
-            process.join(Cache).name("later").skip_commands([2]).await
+            let first = process.join(Cache).skip_commands([1]).await?;
+            let later = process.join(Cache).name("later").skip_commands([2]).await?;
+            let script = Process::new(first.address()).with_runtime(world.machine("n2"));
+            let guest = script.join_as_guest(Cache).await?;
+            println!("skips {:?} and {:?}", later.skipped_commands(), guest.skipped_commands());
+            Result::Ok(())
         };
-        println!("skips {:?}", world.block_on(joins).unwrap()?.skipped_commands());
-        return Ok(());
+        return world.block_on(joins).unwrap();
     }
     let test = "process::in_code::skipped_commands_add_up_and_an_invalid_variable_is_ignored";
-    for (value, expected) in [("00000000000000ff", "skips [2, 1, 255]"), ("x", "skips [2, 1]")] {
+    for (value, expected) in
+        [("00000000000000ff", "skips [2, 1, 255] and [255]"), ("x", "skips [2, 1] and []")]
+    {
         let (has_passed, output) = child::run(test, ("DEVTS_SKIP", value));
         assert!(has_passed && output.contains(expected), "{output}");
     }
