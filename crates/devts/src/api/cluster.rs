@@ -322,24 +322,24 @@ impl Cluster {
     /// This is `true` unless [`Builder::bootstrap`](crate::Builder::bootstrap) or `DEVTS_BOOTSTRAP=never`
     /// forbids it, or the node may [start alone](crate::Builder::start_alone).
     pub fn may_bootstrap(&self) -> bool {
-        self.core.joining.stores.may_bootstrap
+        self.core.joining.settings.may_bootstrap
     }
 
     /// Returns whether this node may become a voter of its store. This is `true` unless
     /// [`Builder::vote`](crate::Builder::vote) or `DEVTS_VOTE=never` forbids it.
     pub fn may_vote(&self) -> bool {
-        self.core.joining.stores.may_vote
+        self.core.joining.settings.may_vote
     }
 
     /// Returns the zone that was set with [`Builder::zone`](crate::Builder::zone) or `DEVTS_ZONE`.
     pub fn zone(&self) -> Option<&str> {
-        self.core.joining.stores.zone.as_deref()
+        self.core.joining.settings.zone.as_deref()
     }
 
     /// Returns the ids of the commands that are listed in
     /// [`Builder::skip_commands`](crate::Builder::skip_commands) or `DEVTS_SKIP`.
     pub fn skipped_commands(&self) -> &[u64] {
-        &self.core.joining.stores.skip
+        &self.core.joining.settings.skip
     }
 
     /// Returns whether this node is known to be behind, because it is still receiving the events or the

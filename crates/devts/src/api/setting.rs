@@ -9,6 +9,8 @@ use super::cluster::Cluster;
 pub enum Setting {
     /// The seed addresses.
     Seeds,
+    /// The data directory.
+    Data,
     /// The expected number of nodes.
     Expect,
     /// An empty store is forbidden.
@@ -26,12 +28,13 @@ pub enum Setting {
 impl Setting {
     /// Returns the name for a message of this node.
     pub fn name_on(self, node: &Cluster) -> &'static str {
-        self.name(node.core.joining.stores.has_variables)
+        self.name(node.core.joining.settings.has_variables)
     }
 
     pub(crate) fn name(self, has_variables: bool) -> &'static str {
         let (variable, in_code) = match self {
             Setting::Seeds => ("DEVTS_SEEDS", "the seed list"),
+            Setting::Data => ("DEVTS_DATA", "the data directory (`Process::with_data`)"),
             Setting::Expect => ("DEVTS_EXPECT", "`expect`"),
             Setting::NoBootstrap => ("DEVTS_BOOTSTRAP=never", "`bootstrap(false)`"),
             Setting::StartAlone => ("DEVTS_START_ALONE=true", "`start_alone(true)`"),

@@ -16,9 +16,9 @@ use std::time::Duration;
 /// Reports a result to the caller of `join`.
 type Caller = Sender<Result<(), JoinError>>;
 
-/// The settings that a node keeps for its stores, and that the later nodes of its process inherit.
+/// The settings that a node keeps after its start, and that the later nodes of its process inherit.
 #[derive(Clone, Debug)]
-pub(crate) struct StoreSettings {
+pub(crate) struct ProcessSettings {
     pub(crate) may_bootstrap: bool,
     pub(crate) may_vote: bool,
     pub(crate) zone: Option<String>,
@@ -26,13 +26,13 @@ pub(crate) struct StoreSettings {
     pub(crate) skip: Vec<u64>,
     /// Whether the process was configured from variables, so that messages name them.
     pub(crate) has_variables: bool,
-    /// If the process has founded its cluster at once: the time that an election would have taken.
-    pub(crate) skipped_election: Option<Range<Duration>>,
+    /// If the process has founded its cluster at once: the time in which it would have waited for peers.
+    pub(crate) skipped_wait: Option<Range<Duration>>,
 }
 
 #[derive(Debug)]
 pub(crate) struct JoinState {
-    pub(crate) stores: StoreSettings,
+    pub(crate) settings: ProcessSettings,
     pub(crate) may_start_alone: bool,
     /// Whether the node id comes from the data directory, rather than from the settings or at random.
     pub(crate) is_id_stored: bool,
@@ -54,14 +54,14 @@ pub(crate) struct JoinState {
 
 impl JoinState {
     pub(crate) fn new(
-        stores: StoreSettings,
+        settings: ProcessSettings,
         may_start_alone: bool,
         is_id_stored: bool,
         result: Caller,
         dialled_back: Caller,
     ) -> JoinState {
         JoinState {
-            stores,
+            settings,
             may_start_alone,
             is_id_stored,
             seed_faults: Mutex::default(),

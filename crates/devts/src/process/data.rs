@@ -2,6 +2,7 @@
 
 use super::env::{self, EnvError};
 use super::{Process, Settings};
+use crate::api::setting::Setting;
 use crate::error::Error;
 use crate::sync::lock;
 use devts_rt::Disk;
@@ -45,12 +46,8 @@ impl Drop for TemporaryDirectory {
 }
 
 impl Settings {
-    fn data_setting(&self) -> &'static str {
-        if self.has_variables { env::DATA } else { "the data directory (`Process::with_data`)" }
-    }
-
     fn data_error(&self, problem: String) -> EnvError {
-        EnvError::new(env::DATA, problem).naming(self.data_setting())
+        EnvError::new(env::DATA, problem).naming(Setting::Data.name(self.has_variables))
     }
 }
 
@@ -130,7 +127,7 @@ impl Process {
             return Err(state.settings.data_error(problem));
         }
         let directory = state.settings.data.insert(LOCAL_DATA.into()).clone();
-        let setting = state.settings.data_setting();
+        let setting = Setting::Data.name(state.settings.has_variables);
         drop(state);
         let absolute = std::path::absolute(&directory).unwrap_or_else(|_| directory.clone());
         log::info!(target: "devts", "{setting} is not set: keeping data in {}", absolute.display());

@@ -3,7 +3,7 @@
 use crate::config::Config;
 use crate::node_core::Core;
 use crate::node_core::join_error::JoinError;
-use crate::node_core::joining::StoreSettings;
+use crate::node_core::joining::ProcessSettings;
 use crate::secure::Protection;
 use crate::start::admission::Admission;
 use crate::start::identity::id_for_kind;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub(crate) struct Inherited {
     config: Config,
-    stores: StoreSettings,
+    settings: ProcessSettings,
     may_start_alone: bool,
     runtime: Arc<dyn Runtime>,
     transport: Arc<dyn Transport>,
@@ -31,7 +31,7 @@ impl Inherited {
     pub(crate) fn new(core: &Core, security: Option<Protection>, rule: Option<Admission>) -> Inherited {
         Inherited {
             config: core.config.clone(),
-            stores: core.joining.stores.clone(),
+            settings: core.joining.settings.clone(),
             may_start_alone: core.joining.may_start_alone,
             runtime: core.runtime.clone(),
             transport: core.transport.clone(),
@@ -80,13 +80,13 @@ impl Inherited {
         if !options.has_own_config {
             options.config = self.config;
         }
-        options.bootstrap.get_or_insert(self.stores.may_bootstrap);
-        options.vote.get_or_insert(self.stores.may_vote);
-        options.zone = options.zone.take().or(self.stores.zone);
+        options.bootstrap.get_or_insert(self.settings.may_bootstrap);
+        options.vote.get_or_insert(self.settings.may_vote);
+        options.zone = options.zone.take().or(self.settings.zone);
         options.start_alone.get_or_insert(self.may_start_alone);
-        skip::add(&mut options.skip, self.stores.skip);
-        options.has_variables = self.stores.has_variables;
-        options.skipped_election = self.stores.skipped_election;
+        skip::add(&mut options.skip, self.settings.skip);
+        options.has_variables = self.settings.has_variables;
+        options.skipped_wait = self.settings.skipped_wait;
         options.transport.get_or_insert(self.transport);
         options.runtime.get_or_insert(self.runtime);
         options.security = self.security;

@@ -54,18 +54,15 @@ pub(super) fn launch(
     let origins = options.origins();
     let may_start_alone = options.may_start_alone();
     let is_id_stored = data.is_some() && options.id.is_none();
-    let joining = JoinState::new(options.store_settings(), may_start_alone, is_id_stored, join, dialled_back);
+    let joining =
+        JoinState::new(options.process_settings(), may_start_alone, is_id_stored, join, dialled_back);
     let Published { info, schema } = options.info.map_err(JoinError::Info)?;
     let me = Me { life, address, kind: options.kind.clone(), info };
     let config = complete_config(options.config, options.security.as_ref());
     let mut engine = Engine::new(Instant::from_origin(runtime.now()), config.engine.clone(), me, seed);
     announce_schemas(&mut engine, &schema, &state_hooks);
-    if may_start_alone && !options.must_join {
-        let delay = START_ALONE_AFTER.min(config.join_timeout / 2);
-        engine.found_alone_at(Instant::from_origin(runtime.now()) + delay);
-    }
-    if options.skipped_election.is_some() && !options.must_join {
-        engine.found_at_once();
+    if !options.must_join {
+        allow_early_founding(&mut engine, &joining, runtime.now(), config.join_timeout);
     }
     let (journal, stored) = data.unzip();
     let mut stored = stored.filter(|_| options.data.is_some());
@@ -115,6 +112,16 @@ fn complete_config(mut config: Config, security: Option<&Protection>) -> Config 
     config.engine.checksum = crc32c::crc32c_append;
     config.engine.encrypted = security.is_some_and(Protection::encrypts);
     config
+}
+
+/// Lets the engine found a cluster without a majority, or without a wait, if the settings allow that.
+fn allow_early_founding(engine: &mut Engine, joining: &JoinState, now: Duration, join_timeout: Duration) {
+    if joining.may_start_alone {
+        engine.found_alone_at(Instant::from_origin(now) + START_ALONE_AFTER.min(join_timeout / 2));
+    }
+    if joining.settings.skipped_wait.is_some() {
+        engine.found_at_once();
+    }
 }
 
 /// A journal that only keeps the id is never written. Its task holds the directory's lock until the node

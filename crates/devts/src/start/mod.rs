@@ -68,7 +68,7 @@ pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Cor
         endpoint(options.port.as_deref(), options.advertise.as_deref(), addresses, resolver).await?;
     let is_missing_state = data.as_ref().map_or(node.state_hooks.restore, |(_, stored)| stored.is_new);
     if single::lists_only_itself(&options, endpoint.address) && !is_missing_state {
-        options.skipped_election = Some(runtime.now()..runtime.now() + single::ELECTION_TIME);
+        options.skipped_wait = Some(runtime.now()..runtime.now() + single::PEER_WAIT);
     }
     let seeds = options.seeds.clone();
     let must_join = options.must_join;

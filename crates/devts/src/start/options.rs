@@ -10,7 +10,7 @@ use crate::members::info::{InfoError, Published};
 use crate::members::kind::{self, KindTag};
 use crate::members::origins::Origins;
 use crate::node_core::join_error::JoinError;
-use crate::node_core::joining::StoreSettings;
+use crate::node_core::joining::ProcessSettings;
 use crate::secure::Protection;
 use crate::start::admission::Admission;
 use crate::start::unjoined::Unjoined;
@@ -49,8 +49,8 @@ pub(crate) struct Options {
     pub(crate) skip: Vec<u64>,
     /// Whether the node's process was configured from variables.
     pub(crate) has_variables: bool,
-    /// See [`StoreSettings::skipped_election`].
-    pub(crate) skipped_election: Option<Range<Duration>>,
+    /// See [`ProcessSettings::skipped_wait`].
+    pub(crate) skipped_wait: Option<Range<Duration>>,
     pub(crate) remove_after: Option<Duration>,
     pub(crate) timeout: Option<Duration>,
     pub(crate) on_minority: OnMinority,
@@ -90,7 +90,7 @@ impl Options {
             bootstrap: None,
             skip: Vec::new(),
             has_variables: false,
-            skipped_election: None,
+            skipped_wait: None,
             start_alone: None,
             vote: None,
             zone: None,
@@ -134,15 +134,15 @@ impl Options {
         self.start_alone == Some(true)
     }
 
-    pub(super) fn store_settings(&self) -> StoreSettings {
-        StoreSettings {
+    pub(super) fn process_settings(&self) -> ProcessSettings {
+        ProcessSettings {
             // A node that may be on the smaller side of a partition cannot know that no store exists.
             may_bootstrap: self.bootstrap.unwrap_or(true) && !self.may_start_alone(),
             may_vote: self.vote.unwrap_or(true),
             zone: self.zone.clone(),
             skip: self.skip.clone(),
             has_variables: self.has_variables,
-            skipped_election: self.skipped_election.clone(),
+            skipped_wait: self.skipped_wait.clone(),
         }
     }
 

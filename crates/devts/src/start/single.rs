@@ -1,6 +1,6 @@
-//! Lets an instance whose seed list names only itself restart without an election.
+//! Lets an instance whose seed list names only itself restart without waiting for peers.
 //!
-//! Other instances may still list this one, and the time of an election lets them reconnect. A node that has
+//! Other instances may still list this one, and the wait lets them reconnect. A node that has
 //! lost its state needs that time, or it would start empty although they have its data.
 
 use super::options::Options;
@@ -9,8 +9,8 @@ use crate::text::address;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-/// How long an election with a single candidate takes.
-pub(super) const ELECTION_TIME: Duration = Duration::from_secs(1);
+/// How long a peer that lists this instance may need to reach it. The engine redials twice in this time.
+pub(super) const PEER_WAIT: Duration = Duration::from_secs(1);
 
 /// `address` is the one that the node advertises.
 pub(super) fn lists_only_itself(options: &Options, address: SocketAddr) -> bool {
@@ -31,13 +31,11 @@ pub(crate) fn is_own_address(seed: &str, address: SocketAddr, advertise: Option<
         || advertised.iter().chain(&localhost).any(|name| name.eq_ignore_ascii_case(&seed))
 }
 
-/// Waits for the rest of the time of a skipped election. A node that keeps its own files calls this if it has
+/// Waits for the rest of the time that the start has skipped. A node that keeps its own files calls this if it has
 /// found none.
 pub async fn wait_for_unlisted_peers(node: &Cluster) {
     let now = node.now();
-    if let Some(election) =
-        node.core.joining.stores.skipped_election.as_ref().filter(|time| time.contains(&now))
-    {
-        node.sleep(election.end - now).await;
+    if let Some(wait) = node.core.joining.settings.skipped_wait.as_ref().filter(|time| time.contains(&now)) {
+        node.sleep(wait.end - now).await;
     }
 }
