@@ -12,6 +12,7 @@ mod built_in;
 mod confirmations;
 mod encoding;
 mod event_types;
+mod holding;
 mod ignored;
 mod replay;
 mod run;
@@ -43,6 +44,7 @@ use backlog::Backlog;
 use confirmations::HeldQueries;
 use devts_proto::sorted::SortedSet;
 use devts_proto::{Life, NodeId};
+use holding::waits_for_state;
 use log::Level;
 use std::any::Any;
 use std::collections::VecDeque;
@@ -295,55 +297,6 @@ impl Dispatch {
         self.transfer.forget(origin);
     }
 
-    /// Returns whether an item may run now.
-    ///
-    /// Handlers, hooks and closures are held back while the node's state is missing or incomplete. The
-    /// exception is the stored or missed events that the node fetches during a join, because those events
-    /// are what completes the state.
-    fn may_run(&mut self, item: &Item) -> bool {
-        // If two nodes merge each other's state, each donor must first handle the events that it has emitted
-        // to itself, so holding those events back would deadlock. Handling them is safe, because a merge
-        // never overwrites a change.
-        if item.is_own() && self.transfer.is_merging() {
-            return self.joined;
-        }
-        // Restoring a snapshot would overwrite any change that a handler makes now.
-        let awaits_snapshot = self.transfer.awaits_snapshot() || !self.has_events_before_join();
-        !awaits_snapshot && (self.joined || self.completes_state(item))
-    }
-
-    async fn hold(&mut self, mut item: Item) {
-        let is_peer_event = matches!(item, Item::Peer(_));
-        let concerns_events = item.concerns_events();
-        // Return the credit early, so that emitters are not blocked while we wait for a snapshot.
-        if let Some((via, len)) = self.core.mailbox.prepay(&mut item, self.core.config.held()) {
-            self.consumed(via, len, 0);
-        }
-        // Membership changes before the join are dropped, because the first view already reflects them.
-        if self.life.is_some() || !is_peer_event {
-            self.held.push_back(item);
-        }
-        if is_peer_event {
-            self.offer_state_if_needed();
-            self.advance().await; // the donors may have changed
-        } else if concerns_events {
-            self.end_catch_up().await; // no later event of its origin may overtake this item
-        }
-    }
-
-    /// Moves the held closures and self-addressed messages to the front of the backlog.
-    fn release_own_items(&mut self) {
-        let held = std::mem::take(&mut self.held).into_iter();
-        let (mut own, others) = held.partition(Item::is_own);
-        self.held = others;
-        self.backlog.put_back(&mut own);
-    }
-
-    /// Moves all held items to the front of the backlog.
-    fn release(&mut self) {
-        self.backlog.put_back(&mut self.held);
-    }
-
     /// Puts an item into the mailbox after a delay.
     fn push_after(&self, delay: Duration, item: Item) {
         let core = self.core.clone();
@@ -456,46 +409,5 @@ impl Dispatch {
                 self.ended.get_or_insert(Cause::Requested);
             }
         }
-    }
-}
-
-/// Returns whether an item has to wait until the node's state is complete. This applies to every item that
-/// runs a handler, a hook or a closure.
-fn waits_for_state(item: &Item) -> bool {
-    match item {
-        Item::Types { .. } // must not overtake a `Forgotten` for the same origin
-        | Item::Events { .. }
-        | Item::OwnEvents { .. }
-        | Item::Gap { .. }
-        | Item::Skipped { .. }
-        | Item::Forgotten { .. }
-        | Item::Calls { .. }
-        | Item::Open { .. }
-        | Item::OwnCall { .. } | Item::OwnOpen { .. }
-        | Item::Peer(_)
-        | Item::Rejected(_)
-        | Item::Awaited(_)
-        | Item::CaughtUp { .. } // must not overtake the events before it
-        | Item::Store
-        | Item::Backup
-        | Item::CheckUnread
-        | Item::Job(_) => true,
-        Item::Joined { .. }
-        | Item::OwnTypes(_)
-        | Item::StateSchema { .. }
-        | Item::Rank { .. }
-        | Item::Generation { .. }
-        | Item::UnreadRank { .. }
-        | Item::SnapshotRequested { .. }
-        | Item::SnapshotEncoded(_)
-        | Item::SnapshotReceived { .. }
-        | Item::SnapshotProgress { .. }
-        | Item::SnapshotTimeout { .. }
-        | Item::SnapshotRefused { .. }
-        | Item::RetryDonors
-        | Item::Exchanged
-        | Item::CheckStateRequests
-        | Item::Stopping
-        | Item::Stop => false,
     }
 }
