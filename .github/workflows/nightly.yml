@@ -17,6 +17,17 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: .ci/release --times 10 ${{ matrix.part }}
+  soak:
+    runs-on: ubuntu-latest
+    timeout-minutes: 360
+    strategy:
+      fail-fast: false
+      matrix:
+        arguments: ["10000", "20 large"]
+    steps:
+      - uses: actions/checkout@v4
+      - name: ten thousand seeds of 5 to 20 nodes, and twenty of 64 nodes
+        run: cargo run --release -p devts-rigs -- soak ${{ matrix.arguments }}
   busy:
     runs-on: ubuntu-latest
     timeout-minutes: 300
