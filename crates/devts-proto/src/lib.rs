@@ -49,6 +49,9 @@
 //!
 //! [`engine`] builds on [`wire`], [`member`], [`overlay`], [`history`] and [`session`]. Those modules never
 //! import one another, and the types that they share are in leaf modules.
+//!
+//! The methods of [`Engine`], [`Output`] and the modules [`wire`], [`id`], [`config`] and [`time`] stay
+//! compatible between releases. The engine's other building blocks may change in any release.
 
 #![cfg_attr(not(test), no_std)]
 
