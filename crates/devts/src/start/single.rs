@@ -31,8 +31,8 @@ pub(crate) fn is_own_address(seed: &str, address: SocketAddr, advertise: Option<
         || advertised.iter().chain(&localhost).any(|name| name.eq_ignore_ascii_case(&seed))
 }
 
-/// Waits for the rest of the time that the start has skipped. A node that keeps its own files calls this if it has
-/// found none.
+/// Waits for the rest of the time that the start has skipped. A node that keeps its own files calls this if
+/// it has found none.
 pub async fn wait_for_unlisted_peers(node: &Cluster) {
     let now = node.now();
     if let Some(wait) = node.core.joining.settings.skipped_wait.as_ref().filter(|time| time.contains(&now)) {

@@ -47,7 +47,8 @@ impl<N: Node> Builder<N> {
     ///
     /// The error of the store gives the id in hexadecimal. Restart **every** instance with it, or the
     /// replicas can differ. The ids add to those of earlier calls, of the process's first node and of
-    /// `DEVTS_SKIP`.
+    /// `DEVTS_SKIP`. An invalid value of that variable fails the join, except in a process from
+    /// [`Process::new`](crate::Process::new), which only logs a warning.
     ///
     /// ```no_run
     /// # async fn example(process: devts::Process, store: impl devts::Node) -> devts::Result {
