@@ -30,7 +30,7 @@ impl Cluster {
     ///
     /// Each call site rotates through each set of matching members independently of all other calls.
     ///
-    /// Members that are still joining, are stopping or hang in a turn, and [guests](Member::is_guest) are
+    /// Members that are still joining, are stopping or hang, and [guests](Member::is_guest) are
     /// skipped, unless no other member matches.
     ///
     /// ```

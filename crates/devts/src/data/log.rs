@@ -34,7 +34,7 @@ use devts_proto::Life;
 use devts_proto::claim::TypeEntry;
 use futures_util::task::AtomicWaker;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 /// A checkpoint is taken once the log, plus a [head start](Buffer::head_start), is larger than both this many
@@ -51,6 +51,8 @@ pub(crate) struct Log {
     /// Whether a handler has emitted anything since the last peer event was recorded. It is outside the mutex
     /// because dispatch reads it after every event.
     has_reactions: AtomicBool,
+    /// Counts the starts and the ends of the journal writer's writes, so it is odd during one.
+    write_edges: AtomicU64,
 }
 
 impl Log {

@@ -74,11 +74,13 @@ pub(crate) async fn run(host: Arc<impl WriterHost>, log: Arc<Log>, mut journal: 
     let mut commit_at = None;
     loop {
         let emitted = batch.emitted;
+        log.write_started();
         let (kept, written) = on_disk(host.runtime().clone(), move || {
             let written = write(&mut journal, checkpoint, batch);
             (journal, written)
         })
         .await;
+        log.write_ended();
         journal = kept;
         let written = match written {
             Ok(written) => written,

@@ -1,8 +1,9 @@
-//! Notices a handler, hook or closure that is slow, or does not return at all.
+//! Notices a turn that is slow, and a turn or a write to the journal that does not complete at all.
 //!
-//! A node whose turn *hangs* stays a member, because its driver keeps sending heartbeats. So it reports that
-//! it is not ready, and announces that it is unavailable. Its instance stops serving only if that helps:
-//! while requests expire here, and most peers of its kind work. A shared database can hang them all.
+//! A node that *hangs* in this way stays a member, because its driver keeps sending heartbeats. So it reports
+//! that it is not ready, and announces that it is unavailable. Its instance stops serving only if that helps:
+//! while its disk hangs or requests expire here, and most peers of its kind work. A shared database or
+//! storage system can hang them all.
 
 use super::{Driver, WATCHDOG_INTERVAL};
 use crate::members::announcement::{Announcement, Availability};
@@ -12,10 +13,11 @@ use crate::queues::mailbox::Item;
 use crate::sync::lock;
 use devts_proto::Instant;
 use log::Level;
+use std::borrow::Cow;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// The time after which a turn hangs.
+/// The time after which a turn or a write hangs.
 const HANGS_AFTER: Duration = Duration::from_secs(10);
 /// The time after which the instance may stop serving. Peers that began to hang a little later have announced
 /// that by then.
@@ -25,66 +27,120 @@ const MAX_CLOSURES: usize = 32;
 
 #[derive(Default)]
 pub(super) struct Watchdog {
-    /// The id of the turn that was in progress at the last check.
-    turn: Option<u64>,
-    since: Instant,
-    checked_at: Instant,
-    /// For how long the turn has been running, without the pauses of the whole process.
-    observed: Duration,
+    turn: Stopwatch,
+    write: Stopwatch,
+    /// Whether the running turn has been logged as slow.
     has_warned: bool,
+    /// The subject of the hang that has been logged.
+    logged_hang: Option<Cow<'static, str>>,
     /// The whole minutes of a hang. Each is announced, because peers forget an announcement.
     hung_minutes: Option<u64>,
     /// It stays set, or the node would return to the load balancer because it gets no more requests.
     has_request_expired: bool,
 }
 
+/// Times an operation of which each check sees only an id.
+#[derive(Default)]
+struct Stopwatch {
+    /// The id of the operation that was in progress at the last check.
+    operation: Option<u64>,
+    since: Instant,
+    checked_at: Instant,
+    /// For how long the operation has been running, without the pauses of the whole process.
+    observed: Duration,
+}
+
+impl Stopwatch {
+    /// Returns whether the operation was already in progress at the last check.
+    fn check(&mut self, operation: Option<u64>, now: Instant) -> bool {
+        if operation.is_none() || operation != self.operation {
+            *self = Stopwatch { operation, since: now, checked_at: now, observed: Duration::ZERO };
+            return false;
+        }
+        let gap = now.since(std::mem::replace(&mut self.checked_at, now));
+        self.observed += gap.min(2 * WATCHDOG_INTERVAL);
+        true
+    }
+}
+
+struct Hang {
+    /// What hangs, as a key for repeated log lines.
+    subject: Cow<'static, str>,
+    reason: String,
+    /// Whether it fails callers even while no request expires in the mailbox.
+    fails_callers: bool,
+}
+
 impl Driver {
-    pub(super) fn watch_turn(&mut self, now: Instant) {
-        let running = self.core.turn_counter.read();
-        let turn = running.as_ref().map(|(turn, _)| *turn);
-        let Some((_, name)) = running.filter(|_| turn == self.watchdog.turn) else {
-            let next = Watchdog { turn, since: now, checked_at: now, ..Watchdog::default() };
-            if std::mem::replace(&mut self.watchdog, next).hung_minutes.is_some() {
-                self.end_hang();
-            }
-            return;
-        };
-        let gap = now.since(std::mem::replace(&mut self.watchdog.checked_at, now));
-        self.watchdog.observed += gap.min(2 * WATCHDOG_INTERVAL);
-        let long = now.since(self.watchdog.since);
+    pub(super) fn watch_for_hangs(&mut self, now: Instant) {
+        let write = self.watch_write(now);
+        let turn = self.watch_turn(now);
+        // The hooks of a start and of a stop may take long, and the node serves nothing then.
+        let is_serving = self.core.joining.has_joined.load(Relaxed) && self.stopping.is_none();
+        // The write goes first, because the turn may be waiting for it.
+        match write.or(turn) {
+            Some(hang) if is_serving => self.report_hang(hang, now),
+            None if self.watchdog.hung_minutes.is_some() => self.end_hang(),
+            _ => {}
+        }
+    }
+
+    fn watch_write(&mut self, now: Instant) -> Option<Hang> {
+        let write = &mut self.watchdog.write;
+        write.check(self.core.log.as_ref()?.running_write(), now);
+        (write.observed >= HANGS_AFTER).then(|| Hang {
+            subject: "disk".into(),
+            reason: format!("a write to its disk has not completed for {:.0?}", now.since(write.since)),
+            // Callers that emit an event wait for the disk, and not in the mailbox.
+            fails_callers: true,
+        })
+    }
+
+    fn watch_turn(&mut self, now: Instant) -> Option<Hang> {
+        let (turn, name) = self.core.turn_counter.read().unzip();
+        if !self.watchdog.turn.check(turn, now) {
+            self.watchdog.has_warned = false;
+            return None;
+        }
+        let name = name?;
+        let long = now.since(self.watchdog.turn.since);
         if long >= WATCHDOG_INTERVAL && !std::mem::replace(&mut self.watchdog.has_warned, true) {
             self.core.turn_counter.warn();
             self.core.counted().slow_turns += 1;
             let text = format!("slow turn: `{name}` has run for {long:.1?} or more");
             self.core.log_problem(Level::Warn, "devts::node", &format!("slow {name}"), text);
         }
-        // The hooks of a start and of a stop may take long, and the node serves nothing then.
-        let is_serving = self.core.joining.has_joined.load(Relaxed) && self.stopping.is_none();
-        if self.watchdog.observed >= HANGS_AFTER && is_serving {
-            self.report_hang(&name, now);
-        }
+        (self.watchdog.turn.observed >= HANGS_AFTER).then(|| Hang {
+            reason: format!("`{name}` has not returned for {long:.0?}, and blocks all others"),
+            subject: name,
+            fails_callers: false,
+        })
     }
 
-    fn report_hang(&mut self, name: &str, now: Instant) {
-        let long = now.since(self.watchdog.since);
-        let reason = format!("`{name}` has not returned for {long:.0?}, and blocks all others");
-        let minutes = Some(self.watchdog.observed.as_secs() / 60);
-        let announced = std::mem::replace(&mut self.watchdog.hung_minutes, minutes);
-        if announced.is_none() {
+    fn report_hang(&mut self, hang: Hang, now: Instant) {
+        let Hang { subject, reason, fails_callers } = hang;
+        if self.watchdog.logged_hang.as_ref() != Some(&subject) {
             let text = format!("this node hangs: {reason}");
-            self.core.log_problem(Level::Warn, "devts::node", &format!("hang {name}"), text);
+            self.core.log_problem(Level::Warn, "devts::node", &format!("hang {subject}"), text);
+            self.watchdog.logged_hang = Some(subject);
         }
-        if announced != minutes {
+        // The older hang counts, or a second one would put the instance back into service for a while.
+        let observed = self.watchdog.turn.observed.max(self.watchdog.write.observed);
+        let minutes = Some(observed.as_secs() / 60);
+        if std::mem::replace(&mut self.watchdog.hung_minutes, minutes) != minutes {
             self.announce_availability(self.availability);
         }
         self.watchdog.has_request_expired = self.watchdog.has_request_expired || self.do_calls_expire(now);
-        let is_better_elsewhere = self.watchdog.has_request_expired
-            && self.watchdog.observed >= STOPS_SERVING_AFTER
+        let is_better_elsewhere = (fails_callers || self.watchdog.has_request_expired)
+            && observed >= STOPS_SERVING_AFTER
             && self.do_most_peers_work(now);
         *lock(&self.core.hang) = Some(NotReadyReason { reason, can_serve: !is_better_elsewhere });
     }
 
     fn end_hang(&mut self) {
+        self.watchdog.logged_hang = None;
+        self.watchdog.hung_minutes = None;
+        self.watchdog.has_request_expired = false;
         *lock(&self.core.hang) = None;
         self.core.log_line(Level::Info, "devts::node", "this node no longer hangs");
         self.announce_availability(self.availability);

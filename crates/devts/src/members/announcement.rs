@@ -59,7 +59,7 @@ pub(crate) enum Availability {
     Starting,
     Available,
     Stopping,
-    /// A turn has hung for this many minutes. Peers read it as `Starting`, and the number only makes
+    /// The node has hung for this many minutes. Peers read it as `Starting`, and the number only makes
     /// each repetition a change.
     Hung(u64),
 }

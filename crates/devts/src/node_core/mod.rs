@@ -82,7 +82,7 @@ pub(crate) struct Core {
     pub(crate) joining: JoinState,
     /// Set by `Cluster::mark_not_ready` and `Cluster::mark_degraded`.
     pub(crate) not_ready_reason: Mutex<Option<NotReadyReason>>,
-    /// Set by the driver's watchdog while a turn does not return.
+    /// Set by the driver's watchdog while a turn or a write to the journal does not complete.
     pub(crate) hang: Mutex<Option<NotReadyReason>>,
     /// The values of `toolkit::extension`.
     pub(crate) extensions: Mutex<SortedMap<TypeId, Arc<dyn Any + Send + Sync>>>,

@@ -6,6 +6,7 @@ use super::buffer::{Batch, Buffer, Step, Urgency};
 use crate::sync::lock;
 use crate::sync::oneshot::Sender;
 use std::future::poll_fn;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -27,6 +28,11 @@ impl Log {
     /// Returns whether there is nothing left to write.
     pub(crate) fn is_idle(&self) -> bool {
         lock(&self.buffer).is_idle()
+    }
+
+    /// Returns a number that identifies the write in progress.
+    pub(crate) fn running_write(&self) -> Option<u64> {
+        Some(self.write_edges.load(Relaxed)).filter(|edges| edges % 2 == 1)
     }
 
     /// Returns whether every handled event was either recorded or is covered by a durable checkpoint.
@@ -139,6 +145,16 @@ impl Log {
     /// Takes the work, which may be none.
     pub(crate) fn take(&self) -> Batch {
         lock(&self.buffer).take_batch()
+    }
+
+    /// Reports the start of a write, for [`Log::running_write`].
+    pub(crate) fn write_started(&self) {
+        self.write_edges.fetch_or(1, Relaxed);
+    }
+
+    /// Reports that the running write has returned, with any result.
+    pub(crate) fn write_ended(&self) {
+        self.write_edges.fetch_add(1, Relaxed);
     }
 
     /// Reports that this node's events up to `emitted` are written, and that only their deferred fsync is
