@@ -66,7 +66,7 @@ fn leadership(table: &mut Table) {
     table.on_deferred(|_, request: LeadRequest, reply, cx| request.respond(reply, cx));
     table.on(|server, _: LeadershipQuery, cx| server.still_leads(cx));
     table.on_deferred(|server, _: FollowerQuery, reply, cx| server.on_follower_query(reply, cx));
-    table.on(|server, NewerLogQuery { last }, cx| server.should_lead(last, cx.now()));
+    table.on(|server, NewerLogQuery { last }, cx| server.knows_better_candidate(last, cx.now()));
 }
 
 /// The reads and writes that a replica forwards for its own callers.

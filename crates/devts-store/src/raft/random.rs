@@ -8,6 +8,7 @@
 //! After changing `replica`, run more seeds: `DEVTS_SIM_RUNS=20000 cargo test --release -p devts-store
 //! --lib replicas_agree`.
 
+mod changes;
 mod history;
 mod host;
 
@@ -54,12 +55,12 @@ struct World {
 }
 
 impl World {
-    fn new(seed: u64) -> World {
+    fn new(seed: u64, hosts: u64) -> World {
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&seed.to_le_bytes());
         World {
             rng: TestRng::from_seed(RngAlgorithm::ChaCha, &bytes),
-            hosts: (0..=HOSTS).map(|_| Host::default()).collect(),
+            hosts: (0..=hosts).map(|_| Host::default()).collect(),
             network: VecDeque::new(),
             partition: BTreeSet::new(),
             slow_disks: BTreeSet::new(),
@@ -192,11 +193,26 @@ impl World {
         }
     }
 
-    fn step(&mut self) {
+    fn start_if_down(&mut self, id: DiskId) {
+        let host = &mut self.hosts[id as usize];
+        if host.replica.is_none() {
+            host.replica = Some(host.disk.recover(id));
+            self.advance(id);
+        }
+    }
+
+    /// Advances the time, and drops the messages beyond the capacity of the network.
+    fn tick(&mut self) {
         self.now += Duration::from_millis(1);
+        while self.network.len() > MAX_MESSAGES {
+            self.network.pop_front();
+        }
+    }
+
+    fn step(&mut self) {
+        self.tick();
         let kind = self.below(1000);
         let [id, other] = [(); 2].map(|()| 1 + self.below(HOSTS));
-        let host = &mut self.hosts[id as usize];
         match kind {
             0..600 => self.deliver(),
             600..917 => self.complete_write(id),
@@ -205,17 +221,10 @@ impl World {
             918 => self.slow_disks = [id, other].into(),
             919 => self.slow_disks.clear(),
             920..970 => (1..=HOSTS).for_each(|id| self.act(id, kind - 920)),
-            970..990 if host.replica.is_none() => {
-                host.start(id);
-                self.advance(id);
-            }
-            990..992 => host.lose_power(other.is_multiple_of(2)),
+            970..990 => self.start_if_down(id),
+            990..992 => self.hosts[id as usize].lose_power(other.is_multiple_of(2)),
             992..994 => self.partition = [id, other].into(),
             994.. => self.partition.clear(),
-            _ => {}
-        }
-        while self.network.len() > MAX_MESSAGES {
-            self.network.pop_front();
         }
     }
 }
@@ -246,7 +255,7 @@ fn replicas_agree() {
     let mut reads = 0;
     let mut retained_reads = 0;
     let seeds = from_seeds("cargo test -p devts-store --lib replicas_agree", |seed| {
-        let mut world = World::new(seed);
+        let mut world = World::new(seed, HOSTS);
         (0..STEPS).for_each(|_| world.step());
         entries += world.history.seen();
         reads += world.history.reads;

@@ -9,6 +9,7 @@
 
 use super::convert::{from_config, from_core, to_config, to_core, to_entries};
 use super::message::{Body, Packet};
+use super::quorum::is_quorum_of;
 use crate::storage::map::Map;
 use crate::storage::progress::Progress;
 use crate::storage::proposal::Proposal;
@@ -204,14 +205,24 @@ impl Replica {
 
     /// Returns the position of the last applied entry.
     pub(crate) fn applied_at(&self) -> Position {
-        let term = self.raft.log().entries().get_term(LogIndex::new(self.applied));
-        let term = term.expect("the log is never trimmed past the applied index").get();
-        Position { term, index: self.applied }
+        self.position_at(self.applied)
+    }
+
+    /// Returns the position of an entry that has not been trimmed.
+    fn position_at(&self, index: u64) -> Position {
+        let term = self.raft.log().entries().get_term(LogIndex::new(index));
+        Position { term: term.expect("the log is never trimmed past the applied index").get(), index }
     }
 
     /// Returns the position of the last entry in the log.
     pub(crate) fn last(&self) -> Position {
         from_core(self.raft.log().last_position())
+    }
+
+    /// Returns whether the log has the entry at this position, or starts after it.
+    #[cfg(test)]
+    pub(super) fn holds(&self, at: Position) -> bool {
+        at.index < self.log_start() || self.raft.log().entries().contains(to_core(at))
     }
 
     /// Whether this node knows the leader and has applied an entry of its term, and with it all earlier
@@ -343,13 +354,14 @@ impl Replica {
         let from = noraft::NodeId::new(packet.from);
         let term = Term::new(packet.term);
         let message = match packet.body {
-            // A removed voter is not sent the entry that removes it, and keeps campaigning. It would not get
-            // this vote, but its term would depose the leader.
-            Body::RequestVote { last } if last < self.last() && !self.is_voter(packet.from) => {
-                return Ok(None);
+            // The core compares whole logs, which is too strict for a replica without a vote.
+            Body::RequestVote { last } if last >= self.required_of_candidate() => {
+                Message::RequestVoteCall { from, term, last_position: to_core(last.max(self.last())) }
             }
+            // A removed voter is not sent the entry that removes it, and keeps campaigning. It does not get
+            // this vote, and its term would depose the leader.
+            Body::RequestVote { .. } if !self.is_voter(packet.from) => return Ok(None),
             Body::RequestVote { last } => {
-                let last = if self.is_log_of_successor(last) { self.last() } else { last };
                 Message::RequestVoteCall { from, term, last_position: to_core(last) }
             }
             Body::RequestVoteResponse { granted } => {
@@ -472,13 +484,6 @@ impl Replica {
     pub(crate) fn take_timer_reset(&mut self) -> bool {
         std::mem::take(&mut self.resets_timer)
     }
-}
-
-fn is_quorum_of(config: &ClusterConfig, has: impl Fn(DiskId) -> bool) -> bool {
-    let majority = |set: &BTreeSet<noraft::NodeId>| {
-        set.is_empty() || set.iter().filter(|id| has(id.get())).count() > set.len() / 2
-    };
-    majority(&config.voters) && majority(&config.new_voters)
 }
 
 mod acknowledgements;

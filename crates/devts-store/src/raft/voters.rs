@@ -1,6 +1,7 @@
 //! Membership changes: the leader decides which disks vote and which only replicate.
 
 use super::members::{Members, short};
+pub(crate) use super::quorum::quorum_of;
 use super::replica::Replica;
 use super::spread::Spread;
 use crate::storage::record::{Configuration, DiskId};
@@ -28,10 +29,6 @@ const ESTABLISHED: Duration = Duration::from_secs(10);
 /// How far a spare may lag behind and still take the vote of a node that is stopping or absent. On an
 /// overloaded machine, it may never get closer.
 const URGENT_LAG: Duration = Duration::from_secs(5);
-
-pub(crate) fn quorum_of(voters: usize) -> usize {
-    voters / 2 + 1
-}
 
 /// The disks that are much slower than their peers.
 #[derive(Debug, Default)]

@@ -3,6 +3,7 @@
 use super::common::Common;
 use super::context::Cx;
 use super::member::Member;
+use crate::raft::campaign::Obstacle;
 use crate::raft::timer::{ELECTION, HEARTBEAT};
 use crate::storage::journal::JournalState;
 use crate::storage::record::DiskId;
@@ -103,36 +104,24 @@ impl Member {
         if self.replica.is_leader() {
             return self.replica.on_timeout();
         }
-        if !self.is_quorum_present() {
-            return;
-        }
-        if let Some(text) = self.awaited_founder() {
-            return warn_throttled(cx, LOG_TARGET, "founder", text);
-        }
-        // A node that is missing committed entries cannot win. On a slow link, the heartbeats are queued
-        // behind those entries, and deposing the leader would only restart their transfer.
-        if !self.awaits_entries(cx.now()) && self.may_campaign() {
-            self.start_pre_vote(common, cx);
+        match self.replica.obstacle(|disk| self.is_voter_present(disk), &self.timer, cx.now()) {
+            None if self.may_campaign() => self.start_pre_vote(common, cx),
+            Some(Obstacle::Founder) => warn_throttled(cx, LOG_TARGET, "founder", self.wait_for_founder()),
+            None | Some(Obstacle::NoQuorum | Obstacle::MissingEntries) => {}
         }
     }
 
-    /// Returns whether committed entries that this node is missing may still be on their way.
-    pub(super) fn awaits_entries(&self, now: Duration) -> bool {
-        self.replica.is_missing_commits() && self.timer.awaits_entries(now)
-    }
-
-    /// Describes the wait for the founder, if this node may not lead yet. Only the founder has the initial
-    /// state or the backup, so no other voter may lead before it has replicated entries.
+    /// Describes the wait for the founder, if this node may not lead yet.
     pub(super) fn awaited_founder(&self) -> Option<String> {
-        let me = self.known.me;
-        let founder = self.replica.founder();
-        (!self.has_entries() && self.replica.is_voter(me) && founder != me).then(|| {
-            format!(
-                "the store is waiting for its founder, {}, which has the initial state. If that node's directory \
-                 is lost, restart all nodes with empty directories",
-                self.known.members.name(founder)
-            )
-        })
+        self.replica.awaits_founder().then(|| self.wait_for_founder())
+    }
+
+    fn wait_for_founder(&self) -> String {
+        format!(
+            "the store is waiting for its founder, {}, which has the initial state. If that node's directory is \
+             lost, restart all nodes with empty directories",
+            self.known.members.name(self.replica.founder())
+        )
     }
 
     /// Becomes the leader without waiting for the election timeout, if this node is a quorum by itself.

@@ -75,8 +75,10 @@ impl Member {
             let within = adapt_timeout(ELECTION, common, cx);
             self.serves_as_leader() && !self.has_yielded() && self.is_followed(common, cx.now(), within)
         } else {
-            let is_recent =
-                |at| cx.now() < at + adapt_timeout(SILENCE, common, cx) || self.awaits_entries(cx.now());
+            let is_recent = |at| {
+                cx.now() < at + adapt_timeout(SILENCE, common, cx)
+                    || self.replica.awaits_entries(&self.timer, cx.now())
+            };
             self.leader_contact.is_some_and(|contact| contact.term == term && is_recent(contact.at))
         };
         let node = self.leader(cx.id()).filter(|_| works)?;

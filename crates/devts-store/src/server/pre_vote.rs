@@ -1,6 +1,6 @@
 //! The pre-vote (the Raft thesis, section 9.6). A campaign raises the term and so deposes the leader, even if
 //! it fails. A node therefore campaigns only if a quorum has responded, and no responder knows a working
-//! leader. Silence is no consent, because a node that is cut off hears nothing else.
+//! leader. This module sends the queries, and [`Tally`] decides.
 //!
 //! A follower that has just had a heartbeat passes the query on to its leader. If it simply refused, the
 //! election after a crash of that leader would have to wait.
@@ -11,19 +11,15 @@ use super::context::Cx;
 use super::election::adapt_timeout;
 use super::leader_feed::Contact;
 use super::member::Member;
-use crate::raft::lateness::TICK;
+use crate::raft::campaign::{Opinion, Tally};
 use crate::raft::message::{FollowerQuery, LeadershipQuery, NewerLogQuery};
-use crate::raft::voters::quorum_of;
-use crate::storage::record::{Configuration, DiskId, Position};
+use crate::storage::record::{DiskId, Position};
 use crate::support::attempt::first;
-use crate::support::sync::lock;
-use devts::errors::RequestError;
 use devts::handlers::Reply;
 use devts::{Cluster, NodeId};
-use futures_util::FutureExt;
-use futures_util::future::{join, join_all};
-use std::collections::BTreeSet;
-use std::sync::Mutex;
+use futures_util::StreamExt;
+use futures_util::future::join;
+use futures_util::stream::FuturesUnordered;
 use std::time::Duration;
 
 /// A leader reports that it still leads if a quorum has confirmed it within this time. It is also how long a
@@ -32,81 +28,72 @@ const CONFIRMED: Duration = Duration::from_millis(500);
 /// A pre-vote waits this many times as long for its quorum, so that a slow link does not prevent elections.
 const QUORUM_FACTOR: u32 = 6;
 
+/// A node that a pre-vote queries.
+#[derive(Clone, Copy)]
+enum Peer {
+    /// The presumed leader, which need not be a voter.
+    Leader(NodeId),
+    Voter(DiskId, NodeId),
+}
+
+enum Response {
+    Leader { still_leads: bool },
+    Voter(DiskId, Opinion),
+}
+
 /// The queries of one pre-vote.
 struct PreVote {
     node: Cluster,
-    /// The presumed leader, which need not be a voter.
-    leader: Option<NodeId>,
-    /// The other voters that are running.
-    voters: Vec<(DiskId, NodeId)>,
-    config: Configuration,
+    peers: Vec<Peer>,
     last: Position,
     timeout: Duration,
 }
 
-/// The responses so far.
-#[derive(Default)]
-struct Tally {
-    /// This node, and the voters that know no working leader.
-    consenting: BTreeSet<DiskId>,
-    /// Whether the presumed leader has responded that it still leads.
-    is_leader_confirmed: bool,
-    /// Whether a voter is a working leader, or follows one.
-    is_leader_known: bool,
-    /// Whether a voter has a more recent log, and is able to lead.
-    is_behind: bool,
-}
-
-impl Tally {
-    fn has_quorum(&self, config: &Configuration) -> bool {
-        let has_majority = |voters: &BTreeSet<DiskId>| {
-            voters.is_empty() || voters.intersection(&self.consenting).count() >= quorum_of(voters.len())
-        };
-        has_majority(&config.voters) && has_majority(&config.new_voters)
-    }
-
-    fn has_leader(&self) -> bool {
-        self.is_leader_confirmed || self.is_leader_known
-    }
-}
-
 impl PreVote {
-    async fn run(&self, me: DiskId) -> Tally {
-        let tally = Mutex::new(Tally { consenting: [me].into(), ..Tally::default() });
-        let voters = join_all(self.voters.iter().map(|(disk, node)| self.query_voter(*disk, *node, &tally)));
-        let is_decided = || {
-            let tally = lock(&tally);
-            tally.has_leader() || tally.has_quorum(&self.config)
-        };
-        let decided = async {
-            self.node.sleep(self.timeout).await;
-            while !is_decided() {
-                self.node.sleep(TICK).await;
+    /// Waits for all responses until the timeout, and then only for as many as decide the pre-vote.
+    async fn run(self, mut tally: Tally) -> Tally {
+        let mut responses = FuturesUnordered::from_iter(self.peers.iter().map(|peer| self.query(*peer)));
+        let all_responses = async {
+            while let Some(response) = responses.next().await {
+                response.add_to(&mut tally);
             }
         };
-        first(join(self.query_leader(&tally), voters).map(drop), decided).await;
-        std::mem::take(&mut *lock(&tally))
+        first(all_responses, self.node.sleep(self.timeout)).await;
+        while !tally.is_decided()
+            && let Some(response) = responses.next().await
+        {
+            response.add_to(&mut tally);
+        }
+        tally
     }
 
-    async fn query_leader(&self, tally: &Mutex<Tally>) {
-        let Some(leader) = self.leader else { return };
-        let leads = self.node.request(leader, LeadershipQuery).timeout(QUORUM_FACTOR * self.timeout).await;
-        lock(tally).is_leader_confirmed = leads == Ok(true);
-    }
-
-    async fn query_voter(&self, disk: DiskId, voter: NodeId, tally: &Mutex<Tally>) {
+    async fn query(&self, peer: Peer) -> Response {
         let timeout = QUORUM_FACTOR * self.timeout;
-        let (knows_leader, has_newer_log) = join(
-            self.node.request(voter, FollowerQuery).timeout(timeout),
-            self.node.request(voter, NewerLogQuery { last: self.last }).timeout(timeout),
-        )
-        .await;
-        let mut tally = lock(tally);
-        tally.is_leader_known |= knows_leader == Ok(true);
-        tally.is_behind |= has_newer_log == Ok(true);
-        // 0.1.3 responds only to the query about its log.
-        if has_newer_log.is_ok() && matches!(knows_leader, Ok(false) | Err(RequestError::NoHandler { .. })) {
-            tally.consenting.insert(disk);
+        match peer {
+            Peer::Leader(leader) => {
+                let response = self.node.request(leader, LeadershipQuery).timeout(timeout).await;
+                Response::Leader { still_leads: response == Ok(true) }
+            }
+            Peer::Voter(disk, voter) => {
+                let (follows, has_newer_log) = join(
+                    self.node.request(voter, FollowerQuery).timeout(timeout),
+                    self.node.request(voter, NewerLogQuery { last: self.last }).timeout(timeout),
+                )
+                .await;
+                Response::Voter(
+                    disk,
+                    Opinion { knows_leader: follows.ok(), knows_better_candidate: has_newer_log.ok() },
+                )
+            }
+        }
+    }
+}
+
+impl Response {
+    fn add_to(self, tally: &mut Tally) {
+        match self {
+            Response::Leader { still_leads } => tally.is_leader_confirmed = still_leads,
+            Response::Voter(disk, opinion) => tally.count(disk, opinion),
         }
     }
 }
@@ -130,14 +117,11 @@ impl Server {
         });
     }
 
-    /// Responds to a [`NewerLogQuery`]: returns whether this node is able to lead, and has a more recent log
-    /// than a candidate whose log ends at `last`.
-    pub(crate) fn should_lead(&self, last: Position, now: Duration) -> bool {
+    /// Responds to a [`NewerLogQuery`].
+    pub(crate) fn knows_better_candidate(&self, last: Position, now: Duration) -> bool {
         self.phase.member().is_some_and(|member| {
             !member.is_silent(now)
-                && member.is_quorum_present()
-                && member.replica.voters().voters.contains(&member.known.me)
-                && member.replica.last() > last
+                && member.replica.knows_better_candidate(last, |disk| member.is_voter_present(disk))
         })
     }
 }
@@ -153,30 +137,25 @@ impl Member {
 
     /// Runs a pre-vote, and campaigns if that succeeds.
     pub(super) fn start_pre_vote(&self, common: &Common, cx: &Cx) {
-        let config = self.replica.voters();
         let leader = self.leader(cx.id());
-        let with_node = |disk: &DiskId| Some((*disk, self.known.members.node(*disk)?));
+        let voter = |disk| Some(Peer::Voter(disk, self.known.members.node(disk)?));
+        let voters = self.replica.other_voters().filter_map(voter);
         let pre_vote = PreVote {
             node: Cluster::clone(cx),
-            leader,
-            voters: config.voters.union(&config.new_voters).filter_map(with_node).collect(),
-            config,
+            peers: leader.map(Peer::Leader).into_iter().chain(voters).collect(),
             last: self.replica.last(),
             timeout: adapt_timeout(CONFIRMED, common, cx),
         };
-        let me = self.known.me;
         let term = self.replica.term();
         let heard_at = self.timer.heard_at();
-        let outcome = async move { (pre_vote.run(me).await, pre_vote.config) };
-        self.then(cx, outcome, move |member, common, cx, (tally, config)| {
+        self.then(cx, pre_vote.run(Tally::new(&self.replica)), move |member, common, cx, tally: Tally| {
             if tally.is_leader_confirmed && member.replica.term() == term {
                 member.leader_contact = Some(Contact { term, at: cx.now() });
             }
             // If the leader has left meanwhile, the voters campaign in turn instead.
             let has_leader_left = leader.is_some() && member.leader(cx.id()).is_none();
             let is_current = member.timer.heard_at() == heard_at && !has_leader_left;
-            let has_consent = !tally.has_leader() && tally.has_quorum(&config);
-            if is_current && has_consent && member.timer.should_campaign(tally.is_behind) {
+            if is_current && tally.permits_campaign(&mut member.timer) {
                 member.replica.on_timeout();
                 member.advance(common, cx)?;
             }

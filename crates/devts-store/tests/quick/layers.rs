@@ -60,6 +60,7 @@ const EXEMPT: &[&str] = &[
     "support/mod.rs",
     "tests.rs",
     "raft/random.rs",
+    "raft/random/changes.rs",
     "from_seeds.rs",
 ];
 

@@ -1,5 +1,7 @@
 //! What all replicas of the random test have done, against which each further step is checked.
 
+use crate::raft::liveness::Committed;
+use crate::raft::message::{Body, Packet};
 use crate::raft::replica::{Applied, Effect, Replica};
 use crate::storage::record::{DiskId, encode};
 use crate::support::hash::hash_bytes;
@@ -20,6 +22,7 @@ pub(super) struct History {
     /// A hash of the map after each entry.
     maps: BTreeMap<u64, u64>,
     leaders: BTreeMap<u64, DiskId>,
+    committed: Committed,
     pub(super) reads: u64,
     pub(super) retained_reads: u64,
 }
@@ -28,6 +31,20 @@ impl History {
     /// Returns the highest index that any replica has applied.
     pub(super) fn seen(&self) -> u64 {
         self.entries.last_key_value().map_or(0, |(index, _)| *index)
+    }
+
+    /// Returns the last entry that any replica has applied, and its configuration.
+    pub(super) fn committed(&self) -> &Committed {
+        &self.committed
+    }
+
+    /// Called whenever a replica has applied an entry.
+    pub(super) fn note_commit(&mut self, replica: &Replica) {
+        if replica.applied() > self.committed.position.index
+            && let Some(Packet { body: Body::InstallSnapshot { at, voters, .. }, .. }) = replica.snapshot()
+        {
+            self.committed = Committed { position: at, config: voters };
+        }
     }
 
     pub(super) fn check_entry(&mut self, Applied { position, effect, .. }: Applied) {

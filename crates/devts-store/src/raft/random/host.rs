@@ -46,6 +46,14 @@ impl Disk {
         Found { state: self.journal.state.clone(), commits: self.journal.commits.clone() }
     }
 
+    /// Returns the replica that a host starts with.
+    pub(super) fn recover(&self, id: DiskId) -> Replica {
+        match read(self.journal(), None).unwrap() {
+            Some(saved) => Replica::restart(id, saved, 0),
+            None => Replica::new_store(id, [1, 2, 3].into()),
+        }
+    }
+
     fn store(&mut self, Write { commit, checkpoint }: Write) {
         self.journal.commits.push(commit.into());
         if let Some(state) = checkpoint {
@@ -79,13 +87,6 @@ impl Disk {
 }
 
 impl Host {
-    pub(super) fn start(&mut self, id: DiskId) {
-        self.replica = Some(match read(self.disk.journal(), None).unwrap() {
-            Some(saved) => Replica::restart(id, saved, 0),
-            None => Replica::new_store(id, [1, 2, 3].into()),
-        });
-    }
-
     /// `is_stored` decides whether the write in progress has reached the disk.
     pub(super) fn lose_power(&mut self, is_stored: bool) {
         if let Some(write) = self.writing.take().filter(|_| is_stored) {
@@ -158,6 +159,7 @@ impl Host {
             assert!(self.disk.holds(applied.position), "{:?} is applied, but not durable", applied.position);
             history.check_entry(applied);
             history.check_map(replica);
+            history.note_commit(replica);
         }
         effects.snapshots.into_iter().filter_map(|to| Some((to, replica.snapshot()?))).collect()
     }

@@ -92,10 +92,9 @@ impl Replica {
 
     /// Returns the position of an entry that has not been applied yet, and its proposal if it has one.
     fn entry(&self, index: u64) -> (Position, Option<Proposal>) {
-        let entries = self.raft.log().entries();
-        let term = entries.get_term(LogIndex::new(index)).expect("unapplied entries are in the log").get();
-        let position = Position { term, index };
-        let has_proposal = entries.get_entry(LogIndex::new(index)) == Some(LogEntry::Command);
+        let position = self.position_at(index);
+        let has_proposal =
+            self.raft.log().entries().get_entry(LogIndex::new(index)) == Some(LogEntry::Command);
         (position, has_proposal.then(|| self.proposals.get(position).clone()))
     }
 }

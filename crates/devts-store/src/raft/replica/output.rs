@@ -12,7 +12,6 @@ use crate::raft::timer::extra_time;
 use crate::storage::journal::Records;
 use crate::storage::progress::Progress;
 use crate::storage::record::{DiskId, DurableState, Position};
-use noraft::LogIndex;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -151,9 +150,7 @@ impl Replica {
 
     /// Returns the last durable position, or `None` while a term, a vote or a snapshot waits for the disk.
     pub(super) fn durable_end(&self) -> Option<Position> {
-        let index = self.durability.is_state_durable().then(|| self.durability.end())?;
-        let term = self.raft.log().entries().get_term(LogIndex::new(index));
-        Some(Position { term: term.expect("only applied entries are trimmed").get(), index })
+        self.durability.is_state_durable().then(|| self.position_at(self.durability.end()))
     }
 
     /// Returns a follower's response that acknowledges only its durable entries, and so need not wait for the
