@@ -4,7 +4,7 @@ use super::common::{DEADLINE, EVERY_MINUTE, SECOND};
 use super::standalone::{
     CHILDREN, Entries, POISON, long_note, start_kv, start_machine, start_notes, start_store,
 };
-use super::{copy_to_disk, name, run_lengths, samples};
+use super::{copy_to_disk, kept_id, name, run_lengths, samples};
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{Machine as Host, Shared, World};
@@ -17,8 +17,13 @@ use std::path::Path;
 
 /// Runs a test on an empty host for the directory `incidents` of each sample since 0.1.3.
 fn for_each_sample(test: impl AsyncFn(&World, &Host, &Path) -> Result) {
+    for_each_sample_since(3, test);
+}
+
+/// Like [`for_each_sample`], for the samples since the release 0.1.`patch`.
+fn for_each_sample_since(patch: u32, test: impl AsyncFn(&World, &Host, &Path) -> Result) {
     let mut samples = samples();
-    samples.retain(|sample| !["0.1.0", "0.1.1", "0.1.2"].contains(&name(sample)));
+    samples.retain(|sample| (0..patch).all(|earlier| name(sample) != format!("0.1.{earlier}")));
     assert!(!samples.is_empty());
     for sample in samples {
         eprintln!("checking the sample of {}", name(&sample));
@@ -164,6 +169,16 @@ fn killed_kv_keeps_its_deadlines_and_the_retentions_of_its_tombstones() {
         let keys = ["deleted", "revoked", "unverified", "renamed"];
         let has_tombstone = kv.inspect(move |map, _| keys.map(|key| map.entry(key).is_some())).await?;
         assert_eq!(has_tombstone, [true, true, true, false]);
+        Ok(())
+    });
+}
+
+#[test]
+fn kept_id_stays_the_id_of_its_node() {
+    for_each_sample_since(4, async |_, host, incidents| {
+        copy_to_disk(&incidents.join("kept-id"), host)?;
+        let id = fs::read_to_string(incidents.join("node-id"))?.trim().parse()?;
+        assert_eq!(kept_id::start(host).await?, id);
         Ok(())
     });
 }

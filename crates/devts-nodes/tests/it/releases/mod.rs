@@ -8,6 +8,8 @@ mod common;
 #[path = "../../data/services/writer/extras.rs"]
 mod extras;
 mod incidents;
+#[path = "../../data/services/writer/kept_id.rs"]
+mod kept_id;
 mod maps;
 #[path = "../../data/services/writer/notes.rs"]
 mod notes;
@@ -51,7 +53,7 @@ enum Source {
 fn samples() -> Vec<PathBuf> {
     let mut samples = list(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/services"));
     samples.retain(|path| name(path).starts_with(char::is_numeric));
-    assert!(samples.len() >= 4, "samples are missing: {samples:?}");
+    assert!(samples.len() >= 5, "samples are missing: {samples:?}");
     samples
 }
 

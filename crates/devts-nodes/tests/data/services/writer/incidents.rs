@@ -32,6 +32,8 @@ pub(crate) fn write(directory: &Path) -> Result {
     simulate(&directory.join("clock-jump"), jump_clock)?;
     simulate(&directory.join("second-round"), interrupt_second_round)?;
     simulate(&directory.join("killed-kv"), write_without_checkpoint)?;
+    #[cfg(not(feature = "before_0_1_4"))]
+    simulate(&directory.join("kept-id"), async |world| keep_id(world, &directory.join("node-id")).await)?;
 
     let world = World::new(1);
     let backup = world.block_on(back_up_long_record(&world))??;
@@ -192,6 +194,14 @@ async fn write_without_checkpoint(world: &World) -> Result<Host> {
     kv.revoke(["revoked"]).await?;
     kv.revoke(["unverified"]).await?;
     assert!(kv.node().with(|kv, cx| kv.rename("renamed", "moved", cx)).await??);
+    Ok(host)
+}
+
+/// Leaves the directory of a kept id, and stores that id in `receipt`.
+#[cfg(not(feature = "before_0_1_4"))]
+async fn keep_id(world: &World, receipt: &Path) -> Result<Host> {
+    let host = world.machine("n1");
+    fs::write(receipt, format!("{}\n", crate::kept_id::start(&host).await?))?;
     Ok(host)
 }
 

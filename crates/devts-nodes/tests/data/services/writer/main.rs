@@ -9,6 +9,8 @@ mod common;
 mod extras;
 #[cfg(not(feature = "before_0_1_3"))]
 mod incidents;
+#[cfg(not(feature = "before_0_1_4"))]
+mod kept_id;
 #[cfg(not(feature = "before_0_1_2"))]
 mod notes;
 #[cfg_attr(feature = "before_0_1_2", path = "before_0_1_2.rs")]
