@@ -3,6 +3,7 @@
 use crate::failure::Failure;
 use crate::instances::list_kinds;
 use crate::output::Lines;
+use devts::__private::RequiredCredential;
 use devts::closures::{App, AppNode};
 use devts::errors::{JoinError, Refusal};
 use devts::process::{security_from_env, variable};
@@ -234,20 +235,19 @@ impl Access {
 
 /// Returns what to tell the user if an encrypted cluster has refused a connection without TLS.
 ///
-/// This refusal has no code of its own, so it is recognised by the member's text. That text is not shown,
-/// because it is written for the author of a service and names Rust functions.
+/// The member's text is not shown, because it is written for the author of a service and names Rust
+/// functions.
 fn missing_credentials(error: &JoinError) -> Option<String> {
     let JoinError::Refused { refusal: Refusal::NotThatNode, text } = error else { return None };
-    if text.contains("a cluster that needs a key") {
-        Some(format!("it requires a cluster key; pass `--key FILE`, or set {KEYS} or {KEY_FILE}"))
-    } else if text.contains("a cluster that needs certificates") {
-        Some(format!(
+    Some(match RequiredCredential::named_in(text)? {
+        RequiredCredential::Key => {
+            format!("it requires a cluster key; pass `--key FILE`, or set {KEYS} or {KEY_FILE}")
+        }
+        RequiredCredential::Certificates => format!(
             "it requires a certificate; pass `--certificates CA CERT CERT_KEY`, or set DEVTS_CA_FILE, \
              {CERT_FILE} and DEVTS_CERT_KEY_FILE"
-        ))
-    } else {
-        None
-    }
+        ),
+    })
 }
 
 /// Reads the key or the certificates from the environment.

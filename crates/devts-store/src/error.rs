@@ -93,8 +93,14 @@ impl StoreError {
     }
 }
 
+// A remote client turns to another node after these two refusals.
+pub(crate) const STOPPING: StoreError = StoreError::Invalid { text: "the store's node is stopping" };
+pub(crate) const UNKNOWN_QUERY: StoreError =
+    StoreError::Invalid { text: "the state machine does not know this query" };
+
 /// The phrase that marks an error as "definitely not applied". [`RemoteStore`](super::RemoteStore) looks for
-/// it in errors without a code, so it must never change.
+/// it in a `StoreError` that a program has formatted itself, so it is the one part of these messages that must
+/// never change.
 pub(crate) const NOT_APPLIED_PHRASE: &str = "nothing has happened";
 
 impl fmt::Display for StoreError {
@@ -164,12 +170,12 @@ impl From<TurnError> for StoreError {
 
 #[cfg(test)]
 mod tests {
-    use super::{NOT_APPLIED_PHRASE, StoreError};
+    use super::StoreError;
 
     #[test]
     fn only_definite_failures_contain_the_not_applied_phrase() {
         use StoreError::{Busy, Full, Invalid, NoMajority, Stopped, StorageFull, Unknown};
-        let has_phrase = |error: &StoreError| error.to_string().contains(NOT_APPLIED_PHRASE);
+        let has_phrase = |error: &StoreError| error.to_string().contains("nothing has happened");
         assert!([NoMajority, StorageFull, Full, Busy, Invalid { text: "" }].iter().all(has_phrase));
         assert!(![Unknown, Stopped].iter().any(has_phrase));
     }

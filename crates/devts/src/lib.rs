@@ -389,6 +389,7 @@ pub mod __private {
     pub use crate::sync::scope::Scope;
     pub use crate::toolkit::requests::is_leaving;
     pub use crate::toolkit::turns::{as_turn, yield_to_runtime};
+    pub use devts_proto::wire::RequiredCredential;
     pub use serde::{Serialize, de::DeserializeOwned};
 
     /// Compares two strings in a const context.

@@ -9,6 +9,7 @@ mod decoder;
 mod encode;
 mod error;
 mod frame;
+mod frozen_texts;
 mod hello;
 mod hint;
 mod lists;
@@ -22,6 +23,8 @@ pub use encode::{OpenFrame, OpenRun, begin_data, begin_fragment, begin_run};
 pub use encode::{encode_data, encode_fragment, encode_run, put_fragment, put_run};
 pub use error::DecodeError;
 pub use frame::{Frame, LANES, RefuseCode};
+#[doc(hidden)]
+pub use frozen_texts::RequiredCredential;
 pub use hello::{ASKS_FOR_DIAL_BACK, DIALS_BACK, ENCRYPTED, ID_IS_FREE};
 pub use hello::{FOUNDS_BY_MAJORITY, Hello, SEES_MAJORITY, VOTE, cluster_hash};
 pub(crate) use hello::{OVERDRAFT, PIECES};

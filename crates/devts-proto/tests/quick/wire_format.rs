@@ -3,7 +3,7 @@
 
 use crate::wire_samples::{decode, encode, established, frames, hello, life, seal};
 use devts_proto::wire::{
-    DecodeError, Decoder, DialBack, Frame, Hint, MAX_VERSION, MIN_VERSION, common_version,
+    DecodeError, Decoder, DialBack, Frame, Hint, MAX_VERSION, MIN_VERSION, RequiredCredential, common_version,
 };
 
 /// The encodings of [`frames`], in the same order. Each consists of the length, the type, the body's fields
@@ -247,4 +247,13 @@ fn hello_frames_that_differ_in_one_field_differ_in_bytes() {
         assert_ne!(bytes, plain);
         assert_eq!(decode(established(), [bytes]), (vec![Frame::Hello(hello.into())], None));
     }
+}
+
+#[test]
+fn refusals_of_0_1_4_name_the_required_credential() {
+    let key = "a cluster that needs a key (`.security(Keyring::from_file(..)?)`)";
+    let certificates = "a cluster that needs certificates (`.security(Certificates::from_files(..)?)`)";
+    assert_eq!(RequiredCredential::named_in(key), Some(RequiredCredential::Key));
+    assert_eq!(RequiredCredential::named_in(certificates), Some(RequiredCredential::Certificates));
+    assert_eq!(RequiredCredential::named_in("a cluster without a name"), None);
 }

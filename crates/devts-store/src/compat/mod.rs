@@ -4,7 +4,7 @@
 //! same formats, with reserved keys and special values. These files convert between those bytes and the types
 //! that the rest of the store works on. New data gets a new format number instead.
 
-pub(crate) mod error_code;
+pub(crate) mod frozen_texts;
 pub(crate) mod head;
 pub(crate) mod ledger;
 pub(crate) mod machine_entries;

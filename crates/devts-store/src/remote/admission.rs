@@ -1,7 +1,7 @@
 //! Lets the calls of a [`RemoteStore`] wait at their own node, while the store's node has enough of them.
 
 use super::RemoteStore;
-use crate::compat::error_code;
+use super::errors::as_sent_by;
 use crate::error::StoreError;
 use crate::support::gate::{Applicant, Gate, Refused, Ticket};
 use crate::support::overload::Excess;
@@ -43,20 +43,7 @@ impl RemoteStore {
                 gate.report_refusal(&self.cluster, Excess::RemoteCalls);
                 RequestError::Busy { to: node }
             }
-            Refused::Stalled => RequestError::Remote {
-                to: node,
-                text: error_code::encode(&StoreError::NoMajority).to_string(),
-            },
+            Refused::Stalled => as_sent_by(node, &StoreError::NoMajority),
         })
-    }
-}
-
-/// Gives a call the same error, whether this node or the store's node has refused it.
-pub(super) fn unify_busy(error: RequestError) -> RequestError {
-    match error {
-        RequestError::Remote { to, text } if text.starts_with(&StoreError::Busy.to_string()) => {
-            RequestError::Busy { to }
-        }
-        error => error,
     }
 }

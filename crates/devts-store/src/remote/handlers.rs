@@ -2,7 +2,7 @@
 
 use super::refusals::admit_write;
 use crate::client::{Client, TIMEOUT};
-use crate::compat::error_code;
+use crate::compat::frozen_texts;
 use crate::error::StoreError;
 use crate::lease::LeaseClient;
 use crate::raft::message::{ClientResponse, ProposalPosition, Propose};
@@ -79,7 +79,7 @@ impl ReadRequest {
         cx.spawn(async move {
             match self.page(&store).await {
                 Ok(page) => reply.send(page),
-                Err(error) => reply.fail(error_code::encode(&error)),
+                Err(error) => reply.fail(frozen_texts::encode(&error)),
             }
         });
     }
@@ -113,7 +113,7 @@ impl WriteRequest {
     pub(crate) fn respond(self, reply: Reply<Option<u64>>, cx: &mut Cx) {
         let guard = match admit_write(cx) {
             Ok(guard) => guard,
-            Err(error) => return reply.fail(error_code::encode(&error)),
+            Err(error) => return reply.fail(frozen_texts::encode(&error)),
         };
         let store = Client::new(cx.handle()).within(Duration::from_millis(self.timeout_millis));
         let precondition = self.if_version.map_or(Precondition::Always, Precondition::Version);
@@ -123,7 +123,7 @@ impl WriteRequest {
             match put.await {
                 Ok(version) => reply.send(Some(version)),
                 Err(StoreError::Changed { .. }) => reply.send(None),
-                Err(error) => reply.fail(error_code::encode(&error)),
+                Err(error) => reply.fail(frozen_texts::encode(&error)),
             }
         });
     }
@@ -141,7 +141,7 @@ impl ForgetLeaseRequest {
         cx.spawn(async move {
             match forget.await {
                 Ok(Ok(forgotten)) => reply.send(forgotten),
-                Ok(Err(error)) => reply.fail(error_code::encode(&error)),
+                Ok(Err(error)) => reply.fail(frozen_texts::encode(&error)),
                 Err(_) => reply.fail(Error::msg(
                     "timed out: the last holder of the lease may still have it. Use a timeout of at least \
                      1.25 times the lease duration",

@@ -1,18 +1,19 @@
 //! Commands and queries that nodes of other kinds send to a state machine.
 
 use super::RemoteStore;
-use super::refusals::{UNKNOWN_QUERY, admit_write};
+use super::errors::{for_caller, is_outdated, sent_error};
+use super::refusals::admit_write;
 use super::route::Effect;
 use crate::client::Client;
-use crate::compat::error_code;
-use crate::error::StoreError;
+use crate::compat::frozen_texts;
+use crate::error::{StoreError, UNKNOWN_QUERY};
 use crate::machine::erased::MachineType;
 use crate::server::context::Cx;
 use bytes::Bytes;
 use devts::__private::ErasedFuture;
-use devts::Event;
 use devts::errors::RequestError;
 use devts::handlers::Reply;
+use devts::{Event, NodeId};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -34,13 +35,13 @@ impl MachineRequest {
         let store = Client::new(cx.handle()).within(Duration::from_millis(self.timeout_millis));
         let guard = match self.is_command.then(|| admit_write(cx)).transpose() {
             Ok(guard) => guard,
-            Err(error) => return reply.fail(error_code::encode(&error)),
+            Err(error) => return reply.fail(frozen_texts::encode(&error)),
         };
         cx.spawn(async move {
             let _guard = guard;
             match self.execute(machine_type, &store).await {
                 Ok(response) => reply.send(response.into()),
-                Err(error) => reply.fail(error_code::encode(&error)),
+                Err(error) => reply.fail(frozen_texts::encode(&error)),
             }
         });
     }
@@ -83,7 +84,7 @@ impl RemoteStore {
     /// # Ok(()) }
     /// ```
     pub async fn apply(&self, machine: &str, command: Bytes) -> Result<Bytes, RequestError> {
-        self.request_machine(machine, true, command).await
+        self.request_machine(machine, true, command).await.map_err(for_caller)
     }
 
     /// Returns the response of [`Machine::query`](crate::Machine::query) of the state machine with
@@ -95,7 +96,7 @@ impl RemoteStore {
     /// # Ok(()) }
     /// ```
     pub async fn query(&self, machine: &str, query: Bytes) -> Result<Bytes, RequestError> {
-        self.request_machine(machine, false, query).await
+        self.request_machine(machine, false, query).await.map_err(for_caller)
     }
 
     #[inline(never)]
@@ -112,7 +113,35 @@ impl RemoteStore {
                 payload: payload.clone(),
                 timeout_millis,
             };
-            self.request(if is_command { Effect::Write } else { Effect::Read }, payload.len(), request).await
+            self.exchange(if is_command { Effect::Write } else { Effect::Read }, payload.len(), request).await
         })
     }
+}
+
+/// The error of [`call_machine`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum MachineCallError {
+    /// This node does not know the command or the query.
+    Outdated(NodeId),
+    /// Any other failure.
+    Other(RequestError),
+}
+
+/// Like [`RemoteStore::apply`] or [`RemoteStore::query`], but identifies a node that needs an upgrade.
+///
+/// # Errors
+///
+/// Fails whenever those methods do.
+pub async fn call_machine(
+    store: &RemoteStore,
+    machine: &str,
+    is_command: bool,
+    payload: Bytes,
+) -> Result<Bytes, MachineCallError> {
+    let result = store.request_machine(machine, is_command, payload).await;
+    result.map_err(|error| match (sent_error(&error), &error) {
+        (Some(StoreError::NotYet { node }), _) => MachineCallError::Outdated(node),
+        (_, RequestError::Remote { to, .. }) if is_outdated(&error) => MachineCallError::Outdated(*to),
+        _ => MachineCallError::Other(for_caller(error)),
+    })
 }

@@ -5,13 +5,14 @@ mod admission;
 pub(crate) mod backup;
 mod connect;
 pub(crate) mod download;
+mod errors;
 pub(crate) mod handlers;
 pub(crate) mod lead;
 pub(crate) mod machine;
 mod refusals;
 mod route;
 
-use crate::compat::error_code;
+use crate::compat::frozen_texts;
 use crate::error::StoreError;
 use crate::id::store_id;
 use crate::server::restore::survey::SurveyRequest;
@@ -147,7 +148,7 @@ impl RemoteStore {
                     return Ok(id);
                 }
                 if self.cluster.now() >= deadline {
-                    let text = error_code::encode(&StoreError::NoMajority).to_string();
+                    let text = frozen_texts::describe(&StoreError::NoMajority);
                     return Err(RequestError::Remote { to: self.node().await?, text });
                 }
                 self.cluster.sleep(RETRY_DELAY).await;
@@ -219,7 +220,7 @@ impl RemoteStore {
     /// ```
     pub fn may_have_happened(error: &RequestError) -> bool {
         match error {
-            RequestError::Remote { text, .. } => error_code::may_have_been_applied(text),
+            RequestError::Remote { text, .. } => frozen_texts::may_have_been_applied(text),
             error => error.may_have_run(),
         }
     }

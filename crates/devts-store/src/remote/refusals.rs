@@ -1,15 +1,10 @@
-//! The refusals after which a remote client turns to another node. It recognizes them by their texts, which
-//! must therefore never change.
+//! Admits or refuses the remote writes that reach a node while it stops.
 
-use crate::error::StoreError;
+use crate::error::{STOPPING, StoreError};
 use crate::server::context::Cx;
 use devts::Member;
 use devts::operations::StopGuard;
 use std::time::Duration;
-
-pub(super) const UNKNOWN_QUERY: StoreError =
-    StoreError::Invalid { text: "the state machine does not know this query" };
-pub(super) const STOPPING: StoreError = StoreError::Invalid { text: "the store's node is stopping" };
 
 /// How long a stop waits for the remote writes that are in flight.
 const GRACE: Duration = Duration::from_secs(3);

@@ -1,9 +1,7 @@
 //! Chooses the node of the store to which a [`RemoteStore`] sends a request, and fails over to another.
 
-use super::admission::unify_busy;
-use super::refusals::{STOPPING, UNKNOWN_QUERY};
+use super::errors::{for_caller, is_fault_of_node, is_outdated};
 use super::{ROUND_TRIP_MARGIN, RemoteStore};
-use crate::error::StoreError;
 use crate::status::StatusRequest;
 use crate::support::gate::Ticket;
 use crate::support::sync::lock;
@@ -144,25 +142,6 @@ async fn most_suitable(cluster: Cluster, candidates: Vec<NodeId>) -> Option<(Nod
     followers.into_iter().max().map(|(_, _, node)| (node, false))
 }
 
-/// Returns whether the error concerns the node rather than the request, so that another node may succeed.
-fn is_fault_of_node(error: &RequestError) -> bool {
-    use RequestError::{Busy, NotMember, PeerDown, PeerRestarted, Remote, Timeout, Unreachable};
-    use StoreError::{NoMajority, Stopped, StorageFull, Unknown};
-    match error {
-        Busy { .. } | NotMember { .. } | PeerDown { .. } | PeerRestarted { .. } => true,
-        Timeout { .. } | Unreachable { .. } => true,
-        Remote { text, .. } => [STOPPING, NoMajority, Stopped, StorageFull, Unknown]
-            .iter()
-            .any(|fault| text.starts_with(&fault.to_string())),
-        _ => false,
-    }
-}
-
-/// Returns whether the node does not know the query. During a rolling upgrade, another node may.
-fn is_outdated(error: &RequestError) -> bool {
-    matches!(error, RequestError::Remote { text, .. } if text.starts_with(&UNKNOWN_QUERY.to_string()))
-}
-
 impl RemoteStore {
     /// Sends the request that `event` makes from a timeout in milliseconds. `bytes` is its approximate size.
     pub(super) async fn request<E: Event>(
@@ -171,7 +150,17 @@ impl RemoteStore {
         bytes: usize,
         event: impl Fn(u64) -> E,
     ) -> Result<E::Reply, RequestError> {
-        let result = match &self.route {
+        self.exchange(effect, bytes, event).await.map_err(for_caller)
+    }
+
+    /// Like [`RemoteStore::request`], but returns an error as the store's node has sent it.
+    pub(super) async fn exchange<E: Event>(
+        &self,
+        effect: Effect,
+        bytes: usize,
+        event: impl Fn(u64) -> E,
+    ) -> Result<E::Reply, RequestError> {
+        match &self.route {
             Route::Node(node) => {
                 let started = self.cluster.now();
                 let ticket = self.admit(*node, bytes, started).await?;
@@ -179,8 +168,7 @@ impl RemoteStore {
                 self.attempt(*node, ticket, timeout, &event).await
             }
             Route::Kind(replicas) => self.request_any(replicas, effect, bytes, event).await,
-        };
-        result.map_err(unify_busy)
+        }
     }
 
     async fn request_any<E: Event>(

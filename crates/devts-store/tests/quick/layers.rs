@@ -33,7 +33,7 @@ const LAYERS: &[&str] = &[
     "raft",
     "waiters",
     "error",
-    "compat::error_code",
+    "compat::frozen_texts",
     "triage",
     "machine",
     "disk_machine",

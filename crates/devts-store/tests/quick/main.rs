@@ -8,6 +8,7 @@ mod common;
 mod error_codes;
 mod events;
 mod files;
+mod frozen_texts;
 mod layers;
 mod leases;
 mod machine;

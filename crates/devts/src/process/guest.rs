@@ -14,6 +14,7 @@ use crate::start::start;
 use crate::sync::{lock, within};
 use crate::text::address::{canonical, is_link_local};
 use devts_proto::engine::Refusal;
+use devts_proto::wire::RequiredCredential;
 use devts_rt::{Runtime, Transport};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -103,21 +104,20 @@ async fn local_ip(seeds: &[String], runtime: &dyn Runtime, transport: &dyn Trans
 /// Names the variables to set if an encrypted cluster has refused a plaintext connection. That refusal has no
 /// code of its own, and its text names Rust functions.
 fn name_credentials(settings: &Settings, error: JoinError) -> JoinError {
-    match &error {
+    let required = match &error {
         JoinError::Refused { refusal: Refusal::NotThatNode, text } if settings.has_variables => {
-            if text.contains("a cluster that needs a key") {
-                JoinError::config(
-                    KEY_FILE,
-                    "set to the file with the cluster key, which the instances require",
-                )
-            } else if text.contains("a cluster that needs certificates") {
-                let must =
-                    "set, with DEVTS_CA_FILE and DEVTS_CERT_KEY_FILE: the instances require a certificate";
-                JoinError::config("DEVTS_CERT_FILE", must)
-            } else {
-                error
-            }
+            RequiredCredential::named_in(text)
         }
-        _ => error,
+        _ => None,
+    };
+    match required {
+        Some(RequiredCredential::Key) => {
+            JoinError::config(KEY_FILE, "set to the file with the cluster key, which the instances require")
+        }
+        Some(RequiredCredential::Certificates) => {
+            let must = "set, with DEVTS_CA_FILE and DEVTS_CERT_KEY_FILE: the instances require a certificate";
+            JoinError::config("DEVTS_CERT_FILE", must)
+        }
+        None => error,
     }
 }

@@ -38,7 +38,7 @@ use crate::error::line;
 use crate::node_core::Core;
 use devts_proto::NodeId;
 use devts_proto::engine::Refusal;
-use devts_proto::wire::{Frame, MAX_VERSION, MIN_VERSION};
+use devts_proto::wire::{Frame, MAX_VERSION, MIN_VERSION, RequiredCredential};
 use std::sync::Arc;
 
 /// The argument of [`Builder::security`](crate::Builder::security). Converts from a `Keyring`, from
@@ -164,15 +164,15 @@ pub(crate) fn may_be_tls(first: &[u8]) -> bool {
 
 /// Encodes the plaintext frame with which a secured node rejects a peer that connects without TLS.
 pub(crate) fn refusal(proof: OwnCredential) -> Vec<u8> {
-    let needed = match proof {
-        OwnCredential::Key => "a key (`.security(Keyring::from_file(..)?)`)",
-        OwnCredential::Certificate(_) => "certificates (`.security(Certificates::from_files(..)?)`)",
+    let (required, setting) = match proof {
+        OwnCredential::Key => (RequiredCredential::Key, "Keyring::from_file"),
+        OwnCredential::Certificate(_) => (RequiredCredential::Certificates, "Certificates::from_files"),
     };
     let refuse = Frame::Refuse {
         reason: Refusal::NotThatNode,
         min_version: MIN_VERSION,
         max_version: MAX_VERSION,
-        text: format!("a cluster that needs {needed}"),
+        text: format!("{} (`.security({setting}(..)?)`)", required.phrase()),
         at: None,
     };
     let mut bytes = Vec::new();
@@ -182,7 +182,20 @@ pub(crate) fn refusal(proof: OwnCredential) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use super::{is_tls, may_be_tls};
+    use super::{OwnCredential, is_tls, may_be_tls, refusal};
+    use std::time::Duration;
+
+    /// 0.1.4 requires the phrase at the start of the text.
+    #[test]
+    fn refusal_of_plaintext_starts_with_its_frozen_phrase() {
+        // The text follows the length and the type of the frame, the reason, two versions and its own length.
+        let text = |credential| refusal(credential).split_off(11);
+        assert!(text(OwnCredential::Key).starts_with(b"a cluster that needs a key"));
+        assert!(
+            text(OwnCredential::Certificate(Duration::ZERO))
+                .starts_with(b"a cluster that needs certificates")
+        );
+    }
 
     #[test]
     fn first_bytes_distinguish_tls_from_plaintext() {

@@ -13,14 +13,11 @@ use devts::Cluster;
 use devts::codecs::Codec;
 use devts::errors::RequestError;
 use devts::toolkit::to_cbor_unchecked;
+use devts_store::internal::{MachineCallError, call_machine};
 use devts_store::{Machine, RemoteStore, StoreError, StoreHandle};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Display;
-
-/// A failed request carries only text. These phrases show that a node of the store cannot decode it.
-const UNKNOWN_COMMAND: &str = "does not know this command";
-const UNKNOWN_QUERY: &str = "does not know this query";
 
 pub(crate) enum Access {
     Local(StoreHandle<Queues>),
@@ -51,8 +48,7 @@ impl Target {
                 Ok(store.read_local(move |queues| queues.usage_with_lane(&queue, lane)).await?)
             }
             Access::Remote(store) => {
-                let response = store.query(Queues::NAME, encode(&Query::Usage { queue, lane })).await;
-                let response = response.map_err(|error| remote_error(&error, false))?;
+                let response = call_remotely(store, false, encode(&Query::Usage { queue, lane })).await?;
                 Codec::Cbor.decode(&response).map_err(|error| unreadable(error, false))
             }
         }
@@ -91,36 +87,21 @@ fn encode(message: &(impl Serialize + DeserializeOwned)) -> Bytes {
 }
 
 async fn apply_remotely(store: &RemoteStore, operation: &Operation) -> Result<Bytes, QueueError> {
-    let reply = store.apply(Queues::NAME, encode(operation)).await;
-    reply.map_err(|error| remote_error(&error, RemoteStore::may_have_happened(&error)))
+    call_remotely(store, true, encode(operation)).await
 }
 
-fn remote_error(error: &RequestError, may_be_queued: bool) -> QueueError {
-    match error {
-        RequestError::Remote { to, text }
-            if text.contains(UNKNOWN_COMMAND) || text.contains(UNKNOWN_QUERY) =>
-        {
-            QueueError::Store(StoreError::NotYet { node: *to })
+async fn call_remotely(store: &RemoteStore, is_command: bool, payload: Bytes) -> Result<Bytes, QueueError> {
+    call_machine(store, Queues::NAME, is_command, payload).await.map_err(|error| match error {
+        MachineCallError::Outdated(node) => QueueError::Store(StoreError::NotYet { node }),
+        MachineCallError::Other(RequestError::Busy { .. }) => QueueError::Store(StoreError::Busy),
+        MachineCallError::Other(error) => {
+            let may_be_queued = is_command && RemoteStore::may_have_happened(&error);
+            QueueError::Remote { reason: error.to_string(), may_be_queued }
         }
-        RequestError::Busy { .. } => QueueError::Store(StoreError::Busy),
-        error => QueueError::Remote { reason: error.to_string(), may_be_queued },
-    }
+    })
 }
 
 fn unreadable(error: impl Display, may_be_queued: bool) -> QueueError {
     let reason = format!("the instance runs another release, whose response cannot be decoded: {error}");
     QueueError::Remote { reason, may_be_queued }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use devts::NodeId;
-
-    #[test]
-    fn unknown_command_is_recognized_in_the_text_of_a_remote_error() {
-        let node = NodeId::new(7).unwrap();
-        let error = RequestError::Remote { to: node, text: StoreError::NotYet { node }.to_string() };
-        assert_eq!(remote_error(&error, false), QueueError::Store(StoreError::NotYet { node }));
-    }
 }

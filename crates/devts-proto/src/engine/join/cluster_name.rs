@@ -6,7 +6,7 @@ use crate::engine::env::Env;
 use crate::engine::env::link::DialPurpose;
 use crate::engine::{CloseReason, Output, Refusal};
 use crate::id::LinkId;
-use crate::wire::{Hello, cluster_hash};
+use crate::wire::{Hello, RequiredCredential, cluster_hash};
 use alloc::format;
 use alloc::string::String;
 
@@ -53,11 +53,12 @@ pub(crate) fn is_of_other_cluster(env: &Env, hello: &Hello) -> bool {
 }
 
 /// Explains why this node cannot join the cluster described by `other`. That cluster either has another name
-/// or requires a key or certificates.
+/// or requires a key or certificates. The explanation quotes `other`, because the driver looks for a
+/// [`RequiredCredential`] in it.
 fn explain_mismatch(env: &Env, other: &str) -> String {
-    match other.starts_with("a cluster that needs") {
-        true => format!("it belongs to {other}"),
-        false => format!("it belongs to {other}, and this node to {}", describe_own_cluster(env)),
+    match RequiredCredential::named_in(other) {
+        Some(_) => format!("it belongs to {other}"),
+        None => format!("it belongs to {other}, and this node to {}", describe_own_cluster(env)),
     }
 }
 

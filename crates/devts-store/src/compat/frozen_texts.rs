@@ -1,0 +1,166 @@
+//! The texts in which a node sends a [`StoreError`] to a [`RemoteStore`](crate::RemoteStore).
+//!
+//! A failed request carries only text, and changing the reply types would change their schema fingerprints.
+//! So a client recognizes an error by a phrase, and learns from a code at the end of the text whether a write
+//! may have been applied. Everything in this file is part of the wire protocol and never changes.
+//!
+//! What people read is in `error.rs`, and may be reworded: a client shows an error that it recognizes in the
+//! wording of its own release.
+
+use crate::error::{NOT_APPLIED_PHRASE, STOPPING, StoreError, UNKNOWN_QUERY};
+use devts::Error;
+
+/// The write was not applied and never will be.
+const NOT_APPLIED: &str = " [code: not-applied]";
+/// The write may have been applied, or may still be applied.
+const INDETERMINATE: &str = " [code: indeterminate]";
+
+/// The text of an error that a client acts on.
+struct Frozen {
+    error: StoreError,
+    /// The start of the text, which identifies the error.
+    phrase: &'static str,
+    /// The rest of the text. It is sent because 0.1.4 compares the whole text.
+    rest: &'static str,
+}
+
+static TABLE: [Frozen; 7] = [
+    Frozen {
+        error: StoreError::NoMajority,
+        phrase: "the store has no quorum",
+        rest: ", or this replica is not keeping up with it, so nothing has happened. More than half of its \
+               voters must be running and connected, and all expected nodes for the first start. The nodes' \
+               logs name a stuck replica, and the missing ones: start them again",
+    },
+    Frozen {
+        error: StoreError::Unknown,
+        phrase: "the response was lost",
+        rest: ", so the write may have been applied or may still be: retry a `put` only with `if_version`, \
+               and a command only if it is idempotent",
+    },
+    Frozen {
+        error: StoreError::StorageFull,
+        phrase: "a disk of the store is full",
+        rest: ", so nothing has happened: free up space on the node that logs the full disk, or delete data \
+               if all are nearly full",
+    },
+    Frozen {
+        error: StoreError::Busy,
+        phrase: "the store is overloaded",
+        rest: ", or this replica is behind the others, so nothing has happened: retry with fewer concurrent \
+               calls or on another instance. The node's log and its readiness name a slow disk or state machine",
+    },
+    Frozen { error: StoreError::Stopped, phrase: "the store's node has stopped", rest: "" },
+    Frozen { error: STOPPING, phrase: "the store's node is stopping", rest: "; nothing has happened" },
+    Frozen {
+        error: UNKNOWN_QUERY,
+        phrase: "the state machine does not know this query",
+        rest: "; nothing has happened",
+    },
+];
+
+/// The text of [`StoreError::NotYet`], before and after the id of the node.
+const NOT_YET: (&str, &str) =
+    ("node ", " does not know this command, so nothing has happened: upgrade it first");
+
+/// Converts an error for sending to another node. An error that no client acts on is sent in today's wording.
+pub(crate) fn encode(error: &StoreError) -> Error {
+    let text = match (error, TABLE.iter().find(|frozen| frozen.error == *error)) {
+        (_, Some(Frozen { phrase, rest, .. })) => format!("{phrase}{rest}"),
+        (StoreError::NotYet { node }, _) => format!("{}{:016x}{}", NOT_YET.0, node.get(), NOT_YET.1),
+        _ => error.to_string(),
+    };
+    Error::msg(text + code(error))
+}
+
+/// Returns the error that another node has sent, if it is one that a client acts on.
+pub(crate) fn decode(text: &str) -> Option<StoreError> {
+    if let Some(frozen) = TABLE.iter().find(|frozen| text.starts_with(frozen.phrase)) {
+        return Some(frozen.error.clone());
+    }
+    let (node, _) = text.strip_prefix(NOT_YET.0)?.split_once(NOT_YET.1)?;
+    Some(StoreError::NotYet { node: node.parse().ok()? })
+}
+
+/// Returns the text that a client's caller gets: today's wording, and the code.
+pub(crate) fn describe(error: &StoreError) -> String {
+    format!("{error}{}", code(error))
+}
+
+/// Returns whether a write may have been applied, according to the text of its error.
+pub(crate) fn may_have_been_applied(text: &str) -> bool {
+    if text.ends_with(NOT_APPLIED) {
+        return false;
+    }
+    // The error of a backup has no code, and neither has a `StoreError` that a user has formatted.
+    text.ends_with(INDETERMINATE) || !text.contains(NOT_APPLIED_PHRASE)
+}
+
+/// Lists the safe errors, so that a new variant is indeterminate until it is added here.
+fn code(error: &StoreError) -> &'static str {
+    use StoreError::{Busy, Changed, Full, InTurn, Invalid, NoMajority, NotYet, StorageFull, Unresponsive};
+    match error {
+        NoMajority | StorageFull | Full | Busy | InTurn => NOT_APPLIED,
+        Changed { .. } | Invalid { .. } | NotYet { .. } | Unresponsive { .. } => NOT_APPLIED,
+        _ => INDETERMINATE,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{STOPPING, StoreError, UNKNOWN_QUERY, decode, encode};
+    use devts::NodeId;
+
+    #[test]
+    fn errors_are_sent_and_recognized_in_the_texts_of_0_1_4() {
+        let golden = [
+            (
+                StoreError::NoMajority,
+                "the store has no quorum, or this replica is not keeping up with it, so nothing has happened. \
+                 More than half of its voters must be running and connected, and all expected nodes for the \
+                 first start. The nodes' logs name a stuck replica, and the missing ones: start them again \
+                 [code: not-applied]",
+            ),
+            (
+                StoreError::Unknown,
+                "the response was lost, so the write may have been applied or may still be: retry a `put` \
+                 only with `if_version`, and a command only if it is idempotent [code: indeterminate]",
+            ),
+            (
+                StoreError::StorageFull,
+                "a disk of the store is full, so nothing has happened: free up space on the node that logs \
+                 the full disk, or delete data if all are nearly full [code: not-applied]",
+            ),
+            (
+                StoreError::Busy,
+                "the store is overloaded, or this replica is behind the others, so nothing has happened: retry \
+                 with fewer concurrent calls or on another instance. The node's log and its readiness name a \
+                 slow disk or state machine [code: not-applied]",
+            ),
+            (StoreError::Stopped, "the store's node has stopped [code: indeterminate]"),
+            (STOPPING, "the store's node is stopping; nothing has happened [code: not-applied]"),
+            (
+                UNKNOWN_QUERY,
+                "the state machine does not know this query; nothing has happened [code: not-applied]",
+            ),
+            (
+                StoreError::NotYet { node: NodeId::new(255).unwrap() },
+                "node 00000000000000ff does not know this command, so nothing has happened: upgrade it first \
+                 [code: not-applied]",
+            ),
+        ];
+        for (error, text) in golden {
+            assert_eq!(encode(&error).to_string(), text);
+            assert_eq!(decode(text), Some(error));
+        }
+    }
+
+    #[test]
+    fn other_errors_are_not_mistaken_for_frozen_ones() {
+        let unresponsive = StoreError::Unresponsive { node: NodeId::new(255).unwrap() };
+        let quoting = StoreError::Panicked { message: encode(&StoreError::Busy).to_string() };
+        for error in [StoreError::Full, StoreError::LeaseLost, StoreError::InTurn, unresponsive, quoting] {
+            assert_eq!(decode(&encode(&error).to_string()), None, "{error}");
+        }
+    }
+}

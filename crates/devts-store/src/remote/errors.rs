@@ -1,0 +1,50 @@
+//! Interprets the errors of a [`RemoteStore`](super::RemoteStore)'s requests, and converts them for its caller.
+
+use crate::compat::frozen_texts;
+use crate::error::{STOPPING, StoreError, UNKNOWN_QUERY};
+use devts::NodeId;
+use devts::errors::RequestError;
+
+/// Returns the error that the store's node has sent, if a client acts on it.
+pub(super) fn sent_error(error: &RequestError) -> Option<StoreError> {
+    match error {
+        RequestError::Remote { text, .. } => frozen_texts::decode(text),
+        _ => None,
+    }
+}
+
+/// Returns the error that `node` would have sent, for a failure that the client detects itself.
+pub(super) fn as_sent_by(node: NodeId, error: &StoreError) -> RequestError {
+    RequestError::Remote { to: node, text: frozen_texts::encode(error).to_string() }
+}
+
+/// Returns whether the error concerns the node rather than the request, so that another node may succeed.
+pub(super) fn is_fault_of_node(error: &RequestError) -> bool {
+    use RequestError::{Busy, NotMember, PeerDown, PeerRestarted, Timeout, Unreachable};
+    use StoreError::{NoMajority, Stopped, StorageFull, Unknown};
+    match error {
+        Busy { .. } | NotMember { .. } | PeerDown { .. } | PeerRestarted { .. } => true,
+        Timeout { .. } | Unreachable { .. } => true,
+        _ => sent_error(error)
+            .is_some_and(|sent| [STOPPING, NoMajority, Stopped, StorageFull, Unknown].contains(&sent)),
+    }
+}
+
+/// Returns whether the node does not know the query. During a rolling upgrade, another node may.
+pub(super) fn is_outdated(error: &RequestError) -> bool {
+    sent_error(error) == Some(UNKNOWN_QUERY)
+}
+
+/// Puts an error into the wording of this release. The other functions of this module cannot interpret the
+/// result, so this is the last step of a call.
+///
+/// An overload gives the same error, whether this node or the store's node has refused the call.
+pub(super) fn for_caller(error: RequestError) -> RequestError {
+    match (sent_error(&error), error) {
+        (Some(StoreError::Busy), RequestError::Remote { to, .. }) => RequestError::Busy { to },
+        (Some(sent), RequestError::Remote { to, .. }) => {
+            RequestError::Remote { to, text: frozen_texts::describe(&sent) }
+        }
+        (_, error) => error,
+    }
+}
