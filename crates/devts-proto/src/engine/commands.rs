@@ -284,14 +284,10 @@ impl Engine {
         rpc::channel_close(&mut self.env, peer, channel, why);
     }
 
-    /// Like [`Engine::channel_close`], but a peer that supports it gets the error of the channel's handler
-    /// instead of `why`. Not part of the public API.
+    /// Ends a channel with the error of its handler. Not part of the public API.
     #[doc(hidden)]
-    pub fn channel_fail(&mut self, peer: NodeId, channel: ChannelId, why: ChannelEnd, text: &str) {
-        if let Some(peer) = self.env.peers.get_mut(&peer) {
-            peer.session.channel_fail(channel, text);
-        }
-        self.channel_close(peer, channel, why);
+    pub fn channel_fail(&mut self, peer: NodeId, channel: ChannelId, text: &str) {
+        rpc::channel_fail(&mut self.env, peer, channel, text);
     }
 
     /// Returns credit for a channel message of `bytes` bytes that the application has consumed.

@@ -80,13 +80,12 @@ pub(super) struct PacedLane<'a> {
     pub(super) buffer: &'a mut SendBuffer,
     pub(super) pacer: &'a mut Pacer,
     pub(super) scratch: &'a mut Vec<u8>,
-    pub(super) may_split: bool,
 }
 
 impl PacedLane<'_> {
     /// Returns how much of a body of `len` bytes goes into the next piece.
     fn piece_len(&self, header: Header, len: usize) -> usize {
-        if self.may_split && !header.ends_channel() { len.min(self.pacer.batch_len(self.lane)) } else { len }
+        if header.ends_channel() { len } else { len.min(self.pacer.batch_len(self.lane)) }
     }
 
     /// Returns the number of bytes that the lane has grown by.

@@ -146,10 +146,9 @@ impl Session {
         }
     }
 
-    /// Ends a channel with the error of its handler, after everything sent earlier. Does nothing if the peer
-    /// does not support that, so follow it with [`Session::channel_close`].
+    /// Ends a channel with the error of its handler, after everything sent earlier.
     pub(crate) fn channel_fail(&mut self, channel: ChannelId, text: &str) {
-        if self.extensions.pieces && self.channels.remove(channel) {
+        if self.channels.remove(channel) {
             self.push_paced(
                 Lane::Calls,
                 Header::Failure(channel),

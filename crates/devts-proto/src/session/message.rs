@@ -24,8 +24,7 @@
 //! Numbers are varints unless a width is given. Channels are identified by the sender's id. A version vector
 //! is a count, followed by a `Life` and a varint for each origin in ascending order.
 //!
-//! Pieces are the start of the body of the next channel data or reply with the same id. The tags 6, 7 and 23
-//! are sent only to a peer that has the feature `PIECES`.
+//! Pieces are the start of the body of the next channel data or reply with the same id.
 
 use super::lane::Lane;
 use crate::call::{ChannelEnd, Outcome, StateRefusal};

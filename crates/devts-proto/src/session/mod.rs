@@ -68,16 +68,6 @@ impl Limits {
     }
 }
 
-/// The optional parts of the protocol that both ends support. Not part of the public API.
-#[derive(Clone, Copy, Debug, Default)]
-#[doc(hidden)]
-pub struct Extensions {
-    /// Messages may be sent in pieces, and a channel may end with the error of its handler.
-    pub pieces: bool,
-    /// Channels may overdraw their credit.
-    pub overdraft: bool,
-}
-
 /// The lanes that carry channel messages and large replies.
 const PACED_LANES: [Lane; 2] = [Lane::Calls, Lane::Replies];
 
@@ -115,7 +105,8 @@ pub struct Session {
     generations: Generations,
     outgoing: [SendBuffer; 3],
     inbound: [Inbound; 3],
-    extensions: Extensions,
+    /// Whether channels may overdraw their credit.
+    has_overdraft: bool,
     /// One for each of the [`PACED_LANES`].
     backlogs: [Backlog; 2],
     pacer: Pacer,
@@ -164,7 +155,7 @@ impl Session {
             generations: Generations::new(generation),
             outgoing: new_lanes(),
             inbound: Default::default(),
-            extensions: Extensions::default(),
+            has_overdraft: false,
             backlogs: Default::default(),
             pacer: limits.pacer(),
             reply_pieces: Pieces::default(),
@@ -186,10 +177,11 @@ impl Session {
         }
     }
 
-    /// Sets the extensions, which are the same on every link between two processes.
+    /// Sets whether channels may overdraw their credit, which is the same on every link between two
+    /// processes. Not part of the public API.
     #[doc(hidden)]
-    pub fn set_extensions(&mut self, extensions: Extensions) {
-        self.extensions = extensions;
+    pub fn set_overdraft(&mut self, has_overdraft: bool) {
+        self.has_overdraft = has_overdraft;
     }
 
     // ---- sending ----
@@ -286,7 +278,6 @@ impl Session {
             buffer: &mut self.outgoing[lane as usize],
             pacer: &mut self.pacer,
             scratch: &mut self.scratch,
-            may_split: self.extensions.pieces,
         };
         (&mut self.backlogs[lane as usize], paced)
     }

@@ -226,7 +226,7 @@ impl Session {
     }
 
     fn on_channel_message(&mut self, message: Message, out: &mut Vec<Incoming>) -> Result<(), SessionError> {
-        let may_overdraw = self.extensions.overdraft;
+        let may_overdraw = self.has_overdraft;
         let closed = |channel, why| Some(Incoming::ChannelClosed { channel, why });
         let (verdict, incoming) = match message {
             Message::ChannelPiece { channel, bytes } => {
@@ -289,7 +289,7 @@ impl Session {
                 out.push(Incoming::Probe { initiator, wait, request })
             }
             Message::ChannelCredit { channel, limit } => {
-                let period = self.extensions.overdraft.then(|| self.pacer.target_round_trip());
+                let period = self.has_overdraft.then(|| self.pacer.target_round_trip());
                 if self.channels.on_credit(now, channel, limit, period) {
                     out.push(Incoming::ChannelRoom { channel });
                 }

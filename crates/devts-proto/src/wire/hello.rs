@@ -51,6 +51,7 @@ pub const VOTE: u64 = 32;
 /// are not verified and may be zero.
 pub const ENCRYPTED: u64 = 128;
 /// Bit of [`Hello::features`]: the sender understands pieces of messages, and the failure of a channel.
+/// Every node does, so the bit is set only because 0.1.4 reads it.
 pub(crate) const PIECES: u64 = 256;
 /// Bit of [`Hello::features`]: the sender has the default channel window. If both ends set it, channels may
 /// overdraw their credit.

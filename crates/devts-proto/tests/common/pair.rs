@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use devts_proto::call::Call;
 use devts_proto::config::Config;
-use devts_proto::session::{Ended, Extensions, Incoming, Lane, Resume, Session};
+use devts_proto::session::{Ended, Incoming, Lane, Resume, Session};
 use devts_proto::time::Instant;
 use std::collections::VecDeque;
 
@@ -81,10 +81,10 @@ impl Pair {
         pair
     }
 
-    /// Makes both ends use the extensions of the protocol, which 0.1.3 does not have.
-    pub(crate) fn extended(mut self, is_extended: bool) -> Pair {
+    /// Sets whether channels may overdraw their credit, as they do if neither node has configured the window.
+    pub(crate) fn with_overdraft(mut self, has_overdraft: bool) -> Pair {
         for end in &mut self.ends {
-            end.session.set_extensions(Extensions { pieces: is_extended, overdraft: is_extended });
+            end.session.set_overdraft(has_overdraft);
         }
         self
     }

@@ -169,7 +169,7 @@ impl Channels {
 /// Ends both directions, with the error of the channel's handler if there is one.
 fn abandon(engine: &mut Engine, endpoint: &Endpoint, id: ChannelId, why: ChannelEnd) {
     match endpoint.own_failure.get() {
-        Some(text) => engine.channel_fail(endpoint.peer, id, why, text),
+        Some(text) => engine.channel_fail(endpoint.peer, id, text),
         None => engine.channel_close(endpoint.peer, id, why),
     }
 }

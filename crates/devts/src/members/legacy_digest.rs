@@ -1,6 +1,6 @@
 //! The one status that travels as info: the digest of an unnamed `Kv`.
 //!
-//! A `Kv` of 0.1.3 publishes its digest as info, and programs read it with `Member::info`. Membership records
+//! Programs read that digest with `Member::info`, so it cannot become an ordinary status. Membership records
 //! have no flag that marks such an info, so nodes recognise it by the node's kind and the info's schema, and
 //! do not report its updates as membership changes.
 

@@ -27,7 +27,7 @@ pub enum BackupRequest {
     Read { transfer: u64, offset: u64 },
     /// Starts an empty transfer.
     Create,
-    /// Appends to a transfer, and returns its new length in a `Transfer`. 0.1.3 returns `Done`.
+    /// Appends to a transfer, and returns its new length in a `Transfer`.
     Write { transfer: u64, piece: Bytes },
     /// Ends a transfer, and fails unless the node can read the version of its [`SavedState`].
     Verify { transfer: u64 },

@@ -6,7 +6,8 @@
 //!
 //! A release cannot be rolled back once a command that it added has been applied.
 //!
-//! `Push` and `Exchange` are only applied, never sent: the Raft logs of 0.1.0 and 0.1.1 contain them.
+//! Three commands are only applied, never sent: the Raft logs of 0.1.0 and 0.1.1 contain `Push` and
+//! `Exchange`, and those up to 0.1.3 contain `Advance`.
 
 use super::round::Round;
 use crate::queue::capacity::{Capacity, Usage};
@@ -28,7 +29,6 @@ pub(crate) enum Operation {
     DeleteDead { queue: String, jobs: Selection },
     RetryWaiting { queue: String, jobs: Selection },
     DeleteWaiting { queue: String, jobs: Selection },
-    // Nodes of 0.1.3 submit this while the time of their store stands still.
     Advance { queue: String, from: Clock, by: u64 },
     PushAll { queue: String, batch: Batch },
     LimitedExchange { queue: String, exchange: Exchange, limits: RunLimits },

@@ -275,6 +275,14 @@ pub(super) fn channel_close(env: &mut Env, peer: NodeId, channel: ChannelId, why
     }
 }
 
+/// Ends a channel with the error of its handler.
+pub(super) fn channel_fail(env: &mut Env, peer: NodeId, channel: ChannelId, text: &str) {
+    if let Some(open) = env.peers.get_mut(&peer) {
+        open.session.channel_fail(channel, text);
+        env.request_write_to(peer);
+    }
+}
+
 /// Returns credit for a channel message of `bytes` bytes that the application has consumed.
 pub(super) fn channel_consumed(env: &mut Env, peer: NodeId, channel: ChannelId, bytes: usize) {
     if let Some(open) = env.peers.get_mut(&peer) {

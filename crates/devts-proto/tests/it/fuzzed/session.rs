@@ -14,7 +14,7 @@ const MAX_STEPS: usize = 500;
 
 pub fn play(data: &[u8]) {
     let mut run = Run {
-        pair: Pair::linked(&small()).extended(data.len().is_multiple_of(2)),
+        pair: Pair::linked(&small()).with_overdraft(data.len().is_multiple_of(2)),
         ends: Default::default(),
         next: 0,
     };

@@ -281,10 +281,10 @@ proptest! {
     })]
     #[test]
     fn messages_arrive_once_and_in_order_across_reconnects(
-        is_extended in any::<bool>(),
+        has_overdraft in any::<bool>(),
         ops in prop::collection::vec(op(), 0..250)
     ) {
-        let mut model = Model { pair: Pair::new(&small()).extended(is_extended), ends: Default::default() };
+        let mut model = Model { pair: Pair::new(&small()).with_overdraft(has_overdraft), ends: Default::default() };
         model.pair.link();
         ops.into_iter().for_each(|op| model.perform(op));
         model.finish();
@@ -293,10 +293,10 @@ proptest! {
 
     #[test]
     fn session_resets_cause_no_duplicates_or_unreported_losses(
-        is_extended in any::<bool>(),
+        has_overdraft in any::<bool>(),
         ops in prop::collection::vec(prop_oneof![20 => op(), 1 => (0..2usize).prop_map(Op::End)], 0..250)
     ) {
-        let mut model = Model { pair: Pair::new(&small()).extended(is_extended), ends: Default::default() };
+        let mut model = Model { pair: Pair::new(&small()).with_overdraft(has_overdraft), ends: Default::default() };
         model.pair.link();
         ops.into_iter().for_each(|op| model.perform(op));
         model.finish();

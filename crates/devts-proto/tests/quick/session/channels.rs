@@ -245,18 +245,21 @@ fn window_after(pair: &mut Pair, windows: usize) -> usize {
 
 #[test]
 fn window_grows_only_with_reading_and_within_the_limit_of_the_session() {
-    let mut pair = Pair::linked(&Config::default()).extended(true);
+    let mut pair = Pair::linked(&Config::default()).with_overdraft(true);
     assert_eq!(window_after(&mut pair, 0), 3);
     let stalled: Vec<usize> = (0..5).map(|_| window_after(&mut pair, 7)).collect();
     assert!((56..=60).contains(&stalled[0]) && (2..=4).contains(&stalled[4]), "{stalled:?}");
     pair.session(1).channel_close(ChannelId(3), ChannelEnd::PeerGone);
     assert!(window_after(&mut pair, 7) >= 56, "a dropped channel returns its overdraft");
-    assert!(window_after(&mut Pair::linked(&Config::default()), 7) <= 4, "0.1.3 enforces the initial window");
+    assert!(
+        window_after(&mut Pair::linked(&Config::default()), 7) <= 4,
+        "without an overdraft, the window stays"
+    );
 }
 
 #[test]
 fn openings_do_not_overtake_so_many_ends_that_the_peer_refuses_them() {
-    let mut pair = Pair::linked(&Config::default()).extended(true);
+    let mut pair = Pair::linked(&Config::default()).with_overdraft(true);
     for _ in 0..1500 {
         let channel = pair.session(0).open(1, b"").unwrap_or_else(|_| {
             pair.settle();

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 /// Every disk of the store has the committed entries up to `index`.
 ///
-/// The response is not used, but 0.1.3 sends and handles this notice as a request.
+/// The response is not used. The notice is a request, so that it expires if a peer cannot take it in time.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.horizon", codec = "cbor", reply = (), background)]
 pub(crate) struct HorizonNotice {
