@@ -4,6 +4,7 @@ use super::Cache;
 use crate::common::ArcRuntime;
 use devts::Process;
 use devts::security::Keyring;
+use devts::sim::World;
 use std::path::Path;
 
 in_virtual_time!(
@@ -177,4 +178,18 @@ fn temporary_directory_lasts_until_the_nodes_have_stopped() {
             crate::common::until(&runtime, async || !directory.exists()).await;
         })
     });
+}
+
+#[test]
+fn guest_without_the_key_of_its_cluster_is_told_which_variable_to_set() -> devts::Result {
+    let world = World::new(1);
+    let joins = async {
+        let key: Keyring = Keyring::generate()?.parse()?;
+        devts::join((), Cache).bind(4000).security(key).runtime(world.machine("n1")).await?;
+        let script = Process::from_vars([("DEVTS_SEEDS", "n1:4000")])?.with_runtime(world.machine("n2"));
+        let error = script.join_as_guest(Cache).await.unwrap_err().to_string();
+        assert!(error.contains("DEVTS_KEY_FILE") && !error.contains(".security("), "{error}");
+        Ok(())
+    };
+    world.block_on(joins).unwrap()
 }
