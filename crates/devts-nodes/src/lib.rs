@@ -1,7 +1,7 @@
 //! Ready-made nodes for [`devts`]: sessions, rate limits, presence, topics, streams, job queues, leases and
 //! replicated maps that run inside your own service.
 //!
-//! They use only the public API of `devts`, and run on tokio, on smol and in the simulator.
+//! They run on tokio, on smol and in the simulator.
 //!
 //! # A web service
 //!

@@ -144,9 +144,10 @@ impl Store {
     /// Adds a [state machine that keeps its own files](DiskMachine). All nodes of the store must use the same
     /// type. The node syncs and drops `machine` when it stops.
     ///
-    /// Keep the files in a directory of their own, next to that of the store. When a store is created, the
-    /// files with the largest snapshot become its initial state, and replace those of all other nodes.
-    /// `docs/disk-machines.md` explains how to import a database that way.
+    /// Keep the files in a directory of their own, next to that of the store. Unless a new store is restored
+    /// from a backup, the files of one node become its initial state, and replace those of all other nodes.
+    /// Files that are [declared as an import](DiskMachine::is_import) win, and otherwise those with the
+    /// largest snapshot. `docs/disk-machines.md` explains how to import a database that way.
     #[must_use]
     pub fn disk_machine<D: DiskMachine>(self, machine: D) -> Store<OnDisk<D>> {
         let mut store = self.with_machine_type();
