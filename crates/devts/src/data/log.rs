@@ -51,8 +51,9 @@ pub(crate) struct Log {
     /// Whether a handler has emitted anything since the last peer event was recorded. It is outside the mutex
     /// because dispatch reads it after every event.
     has_reactions: AtomicBool,
-    /// Counts the starts and the ends of the journal writer's writes, so it is odd during one.
-    write_edges: AtomicU64,
+    /// The number of writes that the journal writer has started. It runs one at a time.
+    started_writes: AtomicU64,
+    ended_writes: AtomicU64,
 }
 
 impl Log {

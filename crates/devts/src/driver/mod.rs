@@ -292,16 +292,15 @@ impl Driver {
 
     // ---- Timers ----
 
-    /// Polls the timer and returns whether it has fired. The timer is re-armed only if the next deadline has
-    /// moved earlier.
-    fn poll_timer(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
+    /// Polls the timer. It is re-armed only if the next deadline has moved earlier.
+    fn poll_timer(&mut self, now: Instant, cx: &mut Context<'_>) -> Poll<()> {
         let until = self.deadline(now).min(now + WATCHDOG_INTERVAL);
         if self.timer.as_ref().is_none_or(|(armed, _)| until < *armed) {
             self.timer = Some((until, self.core.runtime.sleep(until.since(now))));
         }
         let (_, sleep) = self.timer.as_mut().expect("the timer was armed above");
-        let fired = sleep.poll_unpin(cx).is_ready();
-        if fired {
+        let fired = sleep.poll_unpin(cx);
+        if fired.is_ready() {
             self.timer = None;
         }
         fired
@@ -450,7 +449,7 @@ impl Future for Driver {
                 if busy {
                     continue;
                 }
-                if !this.poll_timer(now, cx) {
+                if this.poll_timer(now, cx).is_pending() {
                     return Poll::Pending;
                 }
             }

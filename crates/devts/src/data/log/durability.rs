@@ -32,7 +32,8 @@ impl Log {
 
     /// Returns a number that identifies the write in progress.
     pub(crate) fn running_write(&self) -> Option<u64> {
-        Some(self.write_edges.load(Relaxed)).filter(|edges| edges % 2 == 1)
+        let started = self.started_writes.load(Relaxed);
+        (started > self.ended_writes.load(Relaxed)).then_some(started)
     }
 
     /// Returns whether every handled event was either recorded or is covered by a durable checkpoint.
@@ -149,12 +150,12 @@ impl Log {
 
     /// Reports the start of a write, for [`Log::running_write`].
     pub(crate) fn write_started(&self) {
-        self.write_edges.fetch_or(1, Relaxed);
+        self.started_writes.fetch_add(1, Relaxed);
     }
 
     /// Reports that the running write has returned, with any result.
     pub(crate) fn write_ended(&self) {
-        self.write_edges.fetch_add(1, Relaxed);
+        self.ended_writes.fetch_add(1, Relaxed);
     }
 
     /// Reports that this node's events up to `emitted` are written, and that only their deferred fsync is
