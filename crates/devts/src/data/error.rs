@@ -97,8 +97,9 @@ impl DataError {
     }
 }
 
-const RECOVERY_HINT: &str = "move the directory away so that the node fetches the state from other members. \
-    If there are none, restore a backup";
+/// This must also be right for the directory of `Builder::keep_id`, which holds an id and no state.
+const RECOVERY_HINT: &str = "move the directory away. The node then gets a new id, unless its id is configured. \
+    If the directory held a state, the node fetches it from other members, or needs a backup if there are none";
 
 impl fmt::Display for DataError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -144,8 +145,8 @@ impl fmt::Display for DataError {
             DataError::Incomplete { file } => write!(
                 f,
                 "`{file}` is missing or truncated, possibly because the directory was copied while the node \
-                 was running: copy it again while the node is stopped. If there is no complete copy, move \
-                 the directory away so that the node fetches the state from other members"
+                 was running: copy it again while the node is stopped. If there is no complete copy, \
+                 {RECOVERY_HINT}"
             ),
             DataError::Shared { kind } => write!(
                 f,

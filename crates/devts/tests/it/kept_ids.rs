@@ -2,7 +2,8 @@
 
 use crate::common::ArcRuntime;
 use devts::errors::JoinError;
-use devts::sim::{Faults, Run, Sim};
+use devts::rt::Runtime;
+use devts::sim::{Faults, Run, Sim, World};
 use devts_harness::Directory;
 use std::time::Duration;
 
@@ -23,6 +24,26 @@ async fn kept_id_survives_a_restart_and_belongs_to_one_node(runtime: ArcRuntime)
     let second = start().await.unwrap();
     assert_eq!(first.id().to_string().parse(), Ok(second.id()));
     second.stop().await.unwrap();
+}
+
+#[test]
+fn error_for_a_damaged_id_says_that_the_node_will_get_a_new_one() {
+    let world = World::new(0);
+    let host = world.machine("n1");
+    let start = || devts::join((), Quiet).runtime(host.clone()).keep_id("id");
+    let test = async {
+        start().await.unwrap().stop().await.unwrap();
+        let disk = Runtime::disk(&host, "id".as_ref()).unwrap();
+        let log = disk.list().unwrap().into_iter().find(|name| name.starts_with("log-")).unwrap();
+        disk.remove(&log).unwrap();
+        let advice = "move the directory away. The node then gets a new id";
+        let missing = start().await.map(drop).unwrap_err().to_string();
+        assert!(missing.contains("is missing") && missing.contains(advice), "{missing}");
+        disk.open(&log).unwrap().write_at(0, &[7; 200]).unwrap();
+        let damaged = start().await.map(drop).unwrap_err().to_string();
+        assert!(damaged.contains("is damaged") && damaged.contains(advice), "{damaged}");
+    };
+    world.block_on(test).unwrap();
 }
 
 #[test]
