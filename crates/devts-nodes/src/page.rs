@@ -87,8 +87,8 @@ impl Page {
         self
     }
 
-    /// Requires this token from every visitor: `https://host/cluster?token=...`. See [Access](self#access) for
-    /// a page without one.
+    /// Requires this token from every visitor: `https://host/cluster?token=...`. See [Access](self#access)
+    /// for a page without one.
     ///
     /// The page does not encrypt the connection, so serve it behind a proxy with TLS. An empty token rejects
     /// every request.

@@ -237,7 +237,8 @@ impl Disk {
     /// let machine = world.machine("n1");
     /// let disk = machine.disk();
     /// disk.set_speed(Some(1000));
-    /// let write = machine.blocking(Box::new(move || _ = disk.open("log").and_then(|log| log.append(&[0; 5000]))));
+    /// let append = move || _ = disk.open("log").and_then(|log| log.append(&[0; 5000]));
+    /// let write = machine.blocking(Box::new(append));
     /// world.block_on(write).unwrap();
     /// assert!(machine.now() >= std::time::Duration::from_secs(5));
     /// ```

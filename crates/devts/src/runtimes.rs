@@ -194,8 +194,8 @@ pub(crate) fn catch_early_signal(target: Arc<dyn Stoppable>) {
     drop(target);
 }
 
-/// Leaves signals to a program that stops its nodes after an early one. It evidently handles that signal, and may
-/// take as long as it needs.
+/// Leaves signals to a program that stops its nodes after an early one. It evidently handles that signal, and
+/// may take as long as it needs.
 pub(crate) fn program_is_stopping() {
     #[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
     if signals::is_stopping() {

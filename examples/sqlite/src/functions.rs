@@ -45,11 +45,11 @@ impl Functions {
         Ok(functions)
     }
 
-    /// Declares the time functions as deterministic while `work` defines or loads a schema, which SQLite would
-    /// otherwise reject for an index on `date(column)`.
+    /// Declares the time functions as deterministic while `work` defines or loads a schema, which SQLite
+    /// would otherwise reject for an index on `date(column)`.
     ///
-    /// They are not declared so for good, because that changes query plans, and with them the effect of stored
-    /// commands.
+    /// They are not declared so for good, because that changes query plans, and with them the effect of
+    /// stored commands.
     pub(crate) fn allowing_indexes<T>(
         &self,
         connection: &Connection,

@@ -13,8 +13,8 @@ use crate::sql;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Statements of a dump that are not needed here. Foreign keys are already off. Dumps make the schema writable
-/// only to create `sqlite_sequence`, which SQLite also creates with the first `AUTOINCREMENT`.
+/// Statements of a dump that are not needed here. Foreign keys are already off. Dumps make the schema
+/// writable only to create `sqlite_sequence`, which SQLite also creates with the first `AUTOINCREMENT`.
 const DUMP_SETUP: [&str; 4] = [
     "pragma foreign_keys = off",
     "pragma foreign_keys = 0",
@@ -28,8 +28,8 @@ const REMOVALS: [&str; 4] = ["delete", "drop", "begin", "commit"];
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Request {
     /// A JSON array. Each item is `"SQL"`, `["SQL", value, ..]` or `["SQL", {"name": value, ..}]`, with one
-    /// statement. From the second revision on, a *script*, which is an array of statements, can take the place
-    /// of `"SQL"`.
+    /// statement. From the second revision on, a *script*, which is an array of statements, can take the
+    /// place of `"SQL"`.
     pub(crate) statements: String,
     pub(crate) is_transaction: bool,
     #[serde(default, skip_serializing_if = "Revision::is_first")]

@@ -44,8 +44,8 @@ impl Shared {
     }
 }
 
-/// Runs `work` on a stack for SQLite. Its limits on nested queries, triggers and patterns allow more recursion
-/// than the stack of an ordinary thread does, and an overflow would abort every replica.
+/// Runs `work` on a stack for SQLite. Its limits on nested queries, triggers and patterns allow more
+/// recursion than the stack of an ordinary thread does, and an overflow would abort every replica.
 pub(crate) fn on_large_stack<T>(work: impl FnOnce() -> T) -> T {
     stacker::grow(STACK_BYTES, work)
 }

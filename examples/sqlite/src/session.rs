@@ -1,12 +1,12 @@
 //! Runs the statements of a request on one connection.
 //!
 //! A connection keeps the schema and the statistics in memory, and after a change that copy can differ from
-//! what a restarted replica loads: `RENAME COLUMN`, for example, loses the samples of `ANALYZE`. The query plan,
-//! and so the effect of a write, would differ too. The writer therefore starts every request with a copy that
-//! [`Session::load_schema`] has read from the database.
+//! what a restarted replica loads: `RENAME COLUMN`, for example, loses the samples of `ANALYZE`. The query
+//! plan, and so the effect of a write, would differ too. The writer therefore starts every request with a
+//! copy that [`Session::load_schema`] has read from the database.
 //!
-//! SQLite discards its copy when it rolls a change back, and cannot load an index on a time function by itself.
-//! So `load_schema` must also follow every such rollback.
+//! SQLite discards its copy when it rolls a change back, and cannot load an index on a time function by
+//! itself. So `load_schema` must also follow every such rollback.
 
 use crate::functions::Functions;
 use crate::prepared::Prepared;

@@ -10,7 +10,8 @@ const MAX_RESULT_BYTES: usize = 16 << 20;
 /// The memory that a value in a result takes in addition to its text or blob.
 const VALUE_OVERHEAD: usize = 32;
 
-/// The parameters of an item. The statements of a script share the named ones, and take the positional ones in turn.
+/// The parameters of an item. The statements of a script share the named ones, and take the positional ones
+/// in turn.
 pub(crate) struct Parameters<'a> {
     remaining: &'a [Value],
     is_for_script: bool,

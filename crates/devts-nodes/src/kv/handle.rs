@@ -226,9 +226,9 @@ impl KvHandle {
     /// for at least a week, even if the cluster has forgotten a replica that still has the keys. They have a
     /// bound of their own, so no number of other deletes displaces them.
     ///
-    /// If this node knows none of the keys, they may be made up. A replica keeps 100 000 such revocations, not
-    /// counting those whose value it has received before or since. Each revocation that is discarded early is
-    /// logged, and counted in `devts_kv_revocations_discarded_total`.
+    /// If this node knows none of the keys, they may be made up. A replica keeps 100 000 such revocations,
+    /// not counting those whose value it has received before or since. Each revocation that is discarded
+    /// early is logged, and counted in `devts_kv_revocations_discarded_total`.
     ///
     /// # Examples
     ///

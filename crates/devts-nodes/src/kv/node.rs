@@ -155,8 +155,8 @@ pub struct Kv {
 /// The expiry state of a `Kv`.
 #[derive(Debug, Default)]
 pub(super) struct ExpiryState {
-    /// Countdowns from snapshots and from the journal that have not been converted to deadlines yet, because a
-    /// node has no clock until it has joined.
+    /// Countdowns from snapshots and from the journal that have not been converted to deadlines yet, because
+    /// a node has no clock until it has joined.
     pub(super) received: Vec<Countdowns>,
     /// Whether a snapshot was taken before the join, and therefore without those countdowns.
     pub(super) has_omitted_countdowns: AtomicBool,

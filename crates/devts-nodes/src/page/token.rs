@@ -39,8 +39,8 @@ impl Token {
         })
     }
 
-    /// Returns the cookie that authenticates the requests after this one. `SameSite=Lax` keeps it working when
-    /// a link on another site leads here.
+    /// Returns the cookie that authenticates the requests after this one. `SameSite=Lax` keeps it working
+    /// when a link on another site leads here.
     pub(super) fn cookie(&self, request: &Request) -> String {
         let page = hash_bytes(self.0.as_bytes());
         let secure = if uses_https(request) { "; Secure" } else { "" };

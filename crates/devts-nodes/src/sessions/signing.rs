@@ -41,8 +41,8 @@ pub(super) async fn is_signed(kv: &KvHandle, id: Id) -> Result<bool, KvError> {
     Ok(secrets(kv).await?.iter().any(|(_, secret)| with_signature(id, secret) == id))
 }
 
-/// Reports the logout of an unknown id that no known secret has signed. Such an id looks the same whether it is
-/// made up or its secret has not arrived, so both are reported.
+/// Reports the logout of an unknown id that no known secret has signed. Such an id looks the same whether it
+/// is made up or its secret has not arrived, so both are reported.
 pub(super) fn report_ignored_logout(node: &Cluster) {
     let counted = "logouts of ids that this node could not recognize";
     node.increment_counter("devts_sessions_logouts_ignored_total", counted, 1);

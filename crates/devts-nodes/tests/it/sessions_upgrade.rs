@@ -22,7 +22,8 @@ impl Three {
         Ok(())
     }
 
-    /// Starts the session store of a node, which migrates the sessions that it has now, and then once a minute.
+    /// Starts the session store of a node, which migrates the sessions that it has now, and then once a
+    /// minute.
     async fn migrate(&self, node: usize) {
         _ = self.store(node);
         self.world.sleep(SECOND).await;

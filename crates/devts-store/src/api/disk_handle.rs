@@ -37,8 +37,8 @@ impl<D: DiskMachine> StoreHandle<OnDisk<D>> {
         self.client.barrier().await
     }
 
-    /// Waits until this node's machine has applied a command whose [index](crate::At::index) is above `index`,
-    /// and returns the index of its last command.
+    /// Waits until this node's machine has applied a command whose [index](crate::At::index) is above
+    /// `index`, and returns the index of its last command.
     ///
     /// For a feed of changes, let `apply` record each change under its index, and read those records whenever
     /// this returns. Indexes are the same on all nodes with the same [`id`](StoreHandle::id), so a reader can

@@ -392,8 +392,8 @@ impl<M: Machine> StoreHandle<M> {
     /// delivered. The closure runs after every batch of commands and blocks the node, so keep it short. If it
     /// panics later, the stream ends. For many observers, use [`StoreHandle::observe_key`].
     ///
-    /// After a restore or a recovery, the stream yields [`Lagged`](devts::FeedItem::Lagged), and then the value
-    /// of the restored state, even if that is unchanged.
+    /// After a restore or a recovery, the stream yields [`Lagged`](devts::FeedItem::Lagged), and then the
+    /// value of the restored state, even if that is unchanged.
     ///
     /// # Errors
     ///

@@ -25,8 +25,8 @@ impl<M: Machine> Put<M> {
     }
 
     /// Makes the write a compare-and-swap: it is applied only if the key has this
-    /// [version](crate::Versioned::version), and fails with [`StoreError::Changed`] otherwise. Version 0 means that
-    /// the key must not exist.
+    /// [version](crate::Versioned::version), and fails with [`StoreError::Changed`] otherwise. Version 0
+    /// means that the key must not exist.
     ///
     /// # Examples
     ///

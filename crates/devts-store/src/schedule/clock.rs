@@ -1,7 +1,7 @@
 //! The time by which a schedule runs: the median of the wall clocks of the store's nodes.
 //!
-//! A due time starts at most once, so a holder that trusted its own clock could use up times that are still to
-//! come.
+//! A due time starts at most once, so a holder that trusted its own clock could use up times that are still
+//! to come.
 
 use crate::error::StoreError;
 use crate::lease::LeaseClient;
@@ -24,8 +24,8 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    /// Starts at this node's own wall clock. If two clocks disagree already, nothing shows which one is wrong:
-    /// even the time of the last run may have come from the wrong one.
+    /// Starts at this node's own wall clock. If two clocks disagree already, nothing shows which one is
+    /// wrong: even the time of the last run may have come from the wrong one.
     pub(super) fn new(lease: &LeaseClient) -> Clock {
         let node = lease.store.node();
         Clock { lease: lease.clone(), time: node.wall(), read_at: node.now(), created_at: node.now() }

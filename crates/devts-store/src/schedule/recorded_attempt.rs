@@ -77,8 +77,8 @@ impl RecordedAttempt {
             _keeps_lease: lease.retain()?,
             _counts_as_running: group.attempts.upgrade(),
         };
-        // After a later time has run early, a successor would take that run for an unrecorded one if `settled`
-        // went back.
+        // After a later time has run early, a successor would take that run for an unrecorded one if
+        // `settled` went back.
         if !lease.has_passed(secs(run.due)) {
             ledger.settled = secs(run.due);
         }

@@ -305,7 +305,8 @@ impl Scheduler {
 
     async fn record_skipped(&mut self, record: RunRecord) -> Result<(), StoreError> {
         let last_due = secs(record.last_due);
-        // A successor would take a later time that has run early for an unrecorded run if `settled` went back.
+        // A successor would take a later time that has run early for an unrecorded run if `settled` went
+        // back.
         self.ledger.settled =
             if self.lease.has_passed(last_due) { self.ledger.settled.max(last_due) } else { last_due };
         self.ledger.runs.add(record.clone());

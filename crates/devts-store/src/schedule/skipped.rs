@@ -1,8 +1,9 @@
-//! Counts ranges of skipped due times, and takes a time out of such a range if it turns out to be still to come.
+//! Counts ranges of skipped due times, and takes a time out of such a range if it turns out to be still to
+//! come.
 //!
 //! When the time jumps ahead, a schedule skips the times in between and starts a later one, which raises the
-//! number of `once`. After the clocks are corrected, that number no longer tells which times have started. The
-//! record of the skipped range does, whichever release has written it.
+//! number of `once`. After the clocks are corrected, that number no longer tells which times have started.
+//! The record of the skipped range does, whichever release has written it.
 
 use crate::lease_state::jobs::ScheduledJob;
 use crate::lease_state::ledger::Ledger;

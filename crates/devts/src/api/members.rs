@@ -40,8 +40,8 @@ impl Cluster {
     /// # let process = devts::Process::new(());
     /// let node = process.join(Quiet).await?;
     /// let other = devts::Process::new(node.address()).join(Quiet).must_join().await?;
-    /// let picked = [(); 2].map(|()| other.pick_node(|member| member.kind == "quiet").map(|member| member.id));
-    /// assert_ne!(picked[0], picked[1]);
+    /// let pick = || other.pick_node(|member| member.kind == "quiet").map(|member| member.id);
+    /// assert_ne!(pick(), pick());
     /// # other.stop().await?; Ok(node.stop().await?) }) }
     /// ```
     #[track_caller]

@@ -34,8 +34,8 @@ impl Process {
         match &joined {
             // Until a member has joined, there is nothing that the default action of a signal could harm.
             Ok(core) if self.is_supervised() && core.kind != GUEST => self.catch_early_signal(),
-            // The error usually ends `main`, so the earlier nodes must leave first. A program that has reacted
-            // to the signal with a drain stops them itself.
+            // The error usually ends `main`, so the earlier nodes must leave first. A program that has
+            // reacted to the signal with a drain stops them itself.
             Err(_) if self.0.early_signal.is_set() && !self.0.drain.is_set() => {
                 log::warn!(target: "devts", "received a stop signal while starting");
                 self.stop_and_log().await;

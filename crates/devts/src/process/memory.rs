@@ -23,8 +23,8 @@ struct Layout {
     controller: &'static str,
     limit: &'static str,
     usage: &'static str,
-    /// The fields of `memory.stat` for caches, which the kernel frees instead of killing the process. Journals
-    /// and checkpoints fill the page cache up to any limit.
+    /// The fields of `memory.stat` for caches, which the kernel frees instead of killing the process.
+    /// Journals and checkpoints fill the page cache up to any limit.
     caches: &'static [&'static str],
 }
 

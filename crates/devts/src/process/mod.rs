@@ -148,9 +148,9 @@ impl Process {
     ///
     /// On Linux, once a node has joined, `SIGTERM` [drains](Process::drain) the process. A pending or later
     /// join stops all nodes and fails with [`JoinError::Stopped`](crate::errors::JoinError::Stopped), and
-    /// `run_until` stops them without running its server. If the program is stuck, or never calls `run_until`,
-    /// its nodes are stopped 5 s after the [drain timeout](Process::with_drain_timeout), and the signal then
-    /// terminates it.
+    /// `run_until` stops them without running its server. If the program is stuck, or never calls
+    /// `run_until`, its nodes are stopped 5 s after the [drain timeout](Process::with_drain_timeout), and the
+    /// signal then terminates it.
     ///
     /// Ctrl-c, and `SIGTERM` before the first node has joined, terminate the program at once. In process 1 of
     /// a container, which the kernel protects from that, they have the effect described above.

@@ -1,8 +1,8 @@
 //! Handles a stop signal that arrives before the program listens through [`ctrl_c`](super::ctrl_c).
 //!
 //! A signal handler cannot be removed, and the program need not ever listen. So unless the program reacts to
-//! such a signal in time, its nodes are stopped for it, and the signal then terminates it after all. That runs
-//! on the signal thread, because the program's threads may be blocked, and its runtime may be gone.
+//! such a signal in time, its nodes are stopped for it, and the signal then terminates it after all. That
+//! runs on the signal thread, because the program's threads may be blocked, and its runtime may be gone.
 
 use super::{Stoppable, signals};
 use crate::sync::lock;

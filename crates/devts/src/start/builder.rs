@@ -437,7 +437,7 @@ impl<N: Node> Builder<N> {
     /// let process = devts::Process::from_env()?; // with `DEVTS_CERT_FILE`, so that peers have names
     /// let node = process
     ///     .join(Quiet)
-    ///     .admit(|peer| if peer.has_name("*.db.example") { Ok(()) } else { Err("only *.db.example".into()) })
+    ///     .admit(|peer| if peer.has_name("*.db.example") { Ok(()) } else { Err("wrong domain".into()) })
     ///     .await?;
     /// # Ok(node.stop().await?) } }
     /// ```

@@ -1,5 +1,5 @@
-//! Recognizes the logouts that are stored as plain deletes: all of 0.1.0, and those of sessions that a node of
-//! 0.1.1 or 0.1.2 had not received.
+//! Recognizes the logouts that are stored as plain deletes: all of 0.1.0, and those of sessions that a node
+//! of 0.1.1 or 0.1.2 had not received.
 
 use super::redact::plain_session_id;
 

@@ -59,8 +59,8 @@ impl Deadline {
         RemainingTtl { time: self.at().saturating_sub(now), source: self.source }
     }
 
-    /// Returns whether this deadline has a better source than `other`, or is the earlier of two measured ones,
-    /// which delays in transit only ever make late.
+    /// Returns whether this deadline has a better source than `other`, or is the earlier of two measured
+    /// ones, which delays in transit only ever make late.
     ///
     /// A donor's estimate does not replace this node's own, because the donor's wall clock would then count
     /// twice in the median.

@@ -105,8 +105,8 @@ impl Discarded {
         self.newest_unverified = self.newest_unverified.max(other.newest_unverified);
     }
 
-    /// Returns the number of revocations that were discarded too early. A map keeps unverified ones until they
-    /// are displaced, which is no loss if they are old.
+    /// Returns the number of revocations that were discarded too early. A map keeps unverified ones until
+    /// they are displaced, which is no loss if they are old.
     pub(crate) fn revocations(&self, wall: Duration) -> u64 {
         let is_early = self.newest_unverified > Stamp::at(wall.saturating_sub(MIN_RETENTION));
         self.revoked + if is_early { self.unverified } else { 0 }

@@ -27,8 +27,9 @@ impl KvMap {
             return Some((entry, entry.lifetime()));
         };
         let mut remaining = deadline.at().saturating_sub(node.now());
-        // An assumed deadline can be late on purpose, so that a wrong clock deletes nothing. Until it has been
-        // checked, the timestamp is the better estimate for callers, who may serve the entry or copy its TTL.
+        // An assumed deadline can be late on purpose, so that a wrong clock deletes nothing. Until it has
+        // been checked, the timestamp is the better estimate for callers, who may serve the entry or copy its
+        // TTL.
         if deadline.source == DeadlineSource::Assumed && !deadline.is_armed {
             remaining = remaining.min(entry.ttl_start().saturating_add(ttl).saturating_sub(node.wall()));
         }
@@ -57,8 +58,8 @@ impl KvMap {
         self.set_first_deadline(key, version, |_, ttl| Deadline::new(source, node.now().saturating_add(ttl)));
     }
 
-    /// Starts the countdown of a write at its timestamp. If another node has made the write, that node's clock
-    /// may have been behind by `skew`.
+    /// Starts the countdown of a write at its timestamp. If another node has made the write, that node's
+    /// clock may have been behind by `skew`.
     pub(crate) fn estimate_countdown(&mut self, key: &str, version: Version, skew: Duration, node: &Cluster) {
         let (source, skew) = match version.node == node.id().get() {
             true => (DeadlineSource::Estimated, Duration::ZERO),

@@ -1,9 +1,9 @@
 //! TTL expiry.
 //!
 //! Each node counts an entry's TTL down on its own monotonic clock, so wall clocks may differ. The countdown
-//! starts when the write arrives, and snapshots pass it on. Checkpoints and the journal store it with the time
-//! of the node's own wall clock. After a restart, the node estimates the deadline from that clock, and queries
-//! the other members for a better one (`estimates`).
+//! starts when the write arrives, and snapshots pass it on. Checkpoints and the journal store it with the
+//! time of the node's own wall clock. After a restart, the node estimates the deadline from that clock, and
+//! queries the other members for a better one (`estimates`).
 //!
 //! The longest-running node emits the tombstones for expired entries. The other nodes take over if it does
 //! not.

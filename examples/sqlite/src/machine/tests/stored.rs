@@ -1,5 +1,5 @@
-//! Commands of the first revision, which the Raft logs and the nodes of 0.1.2 have. A replica that replays one
-//! must reach the same state as the replicas that have already applied it, also if it failed there.
+//! Commands of the first revision, which the Raft logs and the nodes of 0.1.2 have. A replica that replays
+//! one must reach the same state as the replicas that have already applied it, also if it failed there.
 
 use super::imports::{ANALYZED, DATED};
 use super::*;
