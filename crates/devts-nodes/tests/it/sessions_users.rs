@@ -17,6 +17,13 @@ impl Three {
         session.save().await?;
         Ok(session.id().unwrap())
     }
+
+    /// Returns the number of sessions that were ended, and that of all warnings about missed ones so far.
+    async fn end_all(&self, store: &SessionStore, field: &str, user: Value) -> (usize, usize) {
+        let ended = store.end_all(field, user).await.unwrap();
+        self.world.sleep(SECOND).await;
+        (ended, logs::count("may still be logged in"))
+    }
 }
 
 #[test]
@@ -214,11 +221,7 @@ fn ending_warns_only_if_it_may_have_missed_the_user() {
     logs::capture();
     Three::run(async |three| {
         let store = three.store(EXACT);
-        let end = async |field, user: Value| {
-            let count = store.end_all(field, user).await.unwrap();
-            three.world.sleep(SECOND).await;
-            (count, logs::count("may still be logged in"))
-        };
+        let end = async |field, user| three.end_all(&store, field, user).await;
         three.start_session(EXACT, "csrf", "token".into()).await?;
         assert_eq!(end("user", json!(7)).await, (0, 0));
         three.start_session(EXACT, "user", json!({ "id": 7, "team": 8 })).await?;
@@ -237,11 +240,7 @@ fn ending_warns_of_a_wrong_field_that_sessions_do_have() {
     logs::capture();
     Three::run(async |three| {
         let store = three.store(EXACT);
-        let end = async |field, user: Value| {
-            let count = store.end_all(field, user).await.unwrap();
-            three.world.sleep(SECOND).await;
-            (count, logs::count("may still be logged in"))
-        };
+        let end = async |field, user| three.end_all(&store, field, user).await;
         let login = json!({ "user_id": 7, "team": 3, "auth_hash": vec![9; 32] });
         three.start_session(EXACT, "login", login).await?;
         three.start_session(EXACT, "name", "grace".into()).await?;
