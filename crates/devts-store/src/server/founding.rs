@@ -126,6 +126,28 @@ impl Blank {
         }
     }
 
+    /// Remembers the present offers. Logs once that the imports differ.
+    fn note_offers(&mut self, offers: &Offers, cx: &Cx) {
+        let seen = &mut self.seen;
+        seen.best = seen.best.max(InitialData::of(offers.0.keys()));
+        if matches!(offers.obstacle(), Some(Obstacle::ImportsDiffer)) && !self.known.members.knows_store() {
+            if seen.with_differing_imports == 0 {
+                let text = self.known.describe(Obstacle::ImportsDiffer, offers, cx);
+                log_line(cx, Level::Error, LOG_TARGET, text);
+            }
+            seen.with_differing_imports = seen.with_differing_imports.max(offers.0.len());
+        }
+    }
+
+    fn doubt_about_data(&self, offers: &Offers, cx: &Cx) -> Option<String> {
+        match offers.obstacle() {
+            _ if self.known.members.knows_store() => None,
+            Some(Obstacle::ImportsDiffer) => Some(self.known.describe(Obstacle::ImportsDiffer, offers, cx)),
+            _ if offers.0.len() < self.seen.with_differing_imports => Some(AWAITS_IMPORT.into()),
+            _ => (InitialData::of(offers.0.keys()) < self.seen.best).then(|| AWAITS_DATA.into()),
+        }
+    }
+
     /// Starts to prepare the state machine, unless that has been done.
     fn prepare_founding(&mut self, common: &mut Common, cx: &mut Cx) -> Result<Founding, Fault> {
         if self.founding == Founding::Unprepared {
@@ -162,14 +184,15 @@ impl Server {
     /// Bootstraps the store if this node is the founder. Otherwise returns a log message about what it is
     /// waiting for. `nodes` is the number of nodes of this kind in the view.
     pub(super) fn try_bootstrap(&mut self, nodes: usize, cx: &mut Cx) -> Option<String> {
-        if let Some(doubt) = self.review_offers(cx) {
-            return Some(doubt);
-        }
         let Phase::Blank(blank) = &mut self.phase else { return None };
         let offers = blank.known.offers(&self.common, cx);
+        blank.note_offers(&offers, cx);
+        if let Some(doubt) = blank.doubt_about_data(&offers, cx) {
+            return Some(doubt);
+        }
         let may_found = offers.obstacle().is_none() && !self.common.replacement.is_pending();
         let Some(founders) = blank.census(nodes, cx).founders().filter(|_| may_found) else {
-            return Some(self.missing_store_reason(cx));
+            return self.existing_store_reason(cx).or_else(|| Some(self.first_start_reason(&offers, cx)));
         };
         match blank.prepare_founding(&mut self.common, cx) {
             Ok(Founding::Prepared) => {
@@ -226,62 +249,48 @@ impl Server {
     /// The node keeps running. If it exited, the remaining nodes might agree, or found an empty store.
     pub(super) fn doubt_about_data(&self, cx: &Cx) -> Option<String> {
         let Phase::Blank(blank) = &self.phase else { return None };
-        let offers = blank.known.offers(&self.common, cx);
-        let nodes = offers.0.len();
-        match offers.obstacle() {
-            _ if blank.known.members.knows_store() => None,
-            Some(Obstacle::ImportsDiffer) => Some(blank.known.describe(Obstacle::ImportsDiffer, &offers, cx)),
-            _ if nodes < blank.seen.with_differing_imports => Some(AWAITS_IMPORT.into()),
-            _ => (InitialData::of(offers.0.keys()) < blank.seen.best).then(|| AWAITS_DATA.into()),
-        }
-    }
-
-    /// Remembers the present offers, and returns the doubt about them. Logs once that the imports differ.
-    fn review_offers(&mut self, cx: &Cx) -> Option<String> {
-        let Phase::Blank(blank) = &mut self.phase else { return None };
-        let offers = blank.known.offers(&self.common, cx);
-        let seen = &mut blank.seen;
-        seen.best = seen.best.max(InitialData::of(offers.0.keys()));
-        if matches!(offers.obstacle(), Some(Obstacle::ImportsDiffer)) && !blank.known.members.knows_store() {
-            if seen.with_differing_imports == 0 {
-                log_line(
-                    cx,
-                    Level::Error,
-                    LOG_TARGET,
-                    blank.known.describe(Obstacle::ImportsDiffer, &offers, cx),
-                );
-            }
-            seen.with_differing_imports = seen.with_differing_imports.max(offers.0.len());
-        }
-        self.doubt_about_data(cx)
+        blank.doubt_about_data(&blank.known.offers(&self.common, cx), cx)
     }
 
     /// Describes what a node without the store's data is waiting for.
     pub(super) fn missing_store_reason(&self, cx: &Cx) -> String {
-        let known = self.phase.known();
+        self.existing_store_reason(cx)
+            .unwrap_or_else(|| self.first_start_reason(&self.phase.known().offers(&self.common, cx), cx))
+    }
+
+    /// Returns whether this node or a peer has a backup to found the store from.
+    fn knows_backup(&self) -> bool {
+        !self.phase.is_blank_without_backup() || self.phase.known().members.knows_backup()
+    }
+
+    /// Describes the wait for a store that exists, or whose restore was interrupted.
+    fn existing_store_reason(&self, cx: &Cx) -> Option<String> {
         if let Some(advice) = self.interrupted_restore(cx) {
-            return advice.into();
+            return Some(advice.into());
         }
-        if self.phase.member().is_some() {
-            return "this node has joined the store, and waits for a snapshot or for entries from its leader, but \
-                    cannot reach a quorum. If most of the store's disks are lost, run `devts store recover`"
-                .into();
-        }
-        let has_backup = !self.phase.is_blank_without_backup() || known.members.knows_backup();
-        if known.members.knows_store() && has_backup {
-            return "the store is being restored, and not all of its nodes have been replaced yet".into();
-        }
-        if known.members.knows_store() {
-            return "the existing store has no quorum, so this node cannot join it yet. If most of its disks are \
-                    lost, run `devts store recover`".into();
-        }
+        let reason = if self.phase.member().is_some() {
+            "this node has joined the store, and waits for a snapshot or for entries from its leader, but \
+             cannot reach a quorum. If most of the store's disks are lost, run `devts store recover`"
+        } else if !self.phase.known().members.knows_store() {
+            return None;
+        } else if self.knows_backup() {
+            "the store is being restored, and not all of its nodes have been replaced yet"
+        } else {
+            "the existing store has no quorum, so this node cannot join it yet. If most of its disks are \
+             lost, run `devts store recover`"
+        };
+        Some(reason.into())
+    }
+
+    /// Describes why no store has been founded yet.
+    fn first_start_reason(&self, offers: &Offers, cx: &Cx) -> String {
+        let known = self.phase.known();
         let blank = known.members.blank(known.me);
         let found = blank.iter().filter(|disk| !known.members.never_votes(**disk)).count();
-        let offers = known.offers(&self.common, cx);
         if let Some(obstacle) = offers.obstacle() {
-            return known.describe(obstacle, &offers, cx);
+            return known.describe(obstacle, offers, cx);
         }
-        if has_backup {
+        if self.knows_backup() {
             return match cx.expected().saturating_sub(found) {
                 0 => "the store is being restored, and waits for the node that installs the backup".into(),
                 missing => format!("the store is being restored, and waits for {missing} more of its nodes"),
