@@ -32,7 +32,7 @@ impl Overlap {
 
     /// Returns whether the next batch may start. If not, a turn follows in which to ask again: that of the
     /// completion, a tick, or one that this schedules.
-    pub(super) fn poll_start(&mut self, cx: &Cx) -> bool {
+    pub(super) fn should_start(&mut self, cx: &Cx) -> bool {
         let now = cx.now();
         if self.last_duration <= QUICK {
             return now >= self.last_start + QUICK;

@@ -20,12 +20,12 @@ impl Member {
     }
 
     /// Returns whether a leader sends new entries now, instead of gathering them for its next write.
-    pub(super) fn poll_replication(&mut self, cx: &Cx) -> bool {
+    pub(super) fn should_replicate(&mut self, cx: &Cx) -> bool {
         if self.journal_state == JournalState::Idle {
             return true;
         }
         let now = cx.now();
-        !self.is_silent(now) && !self.abdication.is_pausing(now) && self.replication.poll_start(cx)
+        !self.is_silent(now) && !self.abdication.is_pausing(now) && self.replication.should_start(cx)
     }
 
     /// Sends the packets that need not wait any longer.
@@ -33,7 +33,7 @@ impl Member {
         if !self.replica.has_packets() || self.is_silent(cx.now()) {
             return;
         }
-        if !self.replica.has_unsent_entries() || self.poll_replication(cx) {
+        if !self.replica.has_unsent_entries() || self.should_replicate(cx) {
             self.flush_packets(cx);
         }
     }

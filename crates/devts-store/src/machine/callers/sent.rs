@@ -22,8 +22,9 @@ use std::hash::{BuildHasherDefault, Hasher};
 use std::ops::Range;
 use std::time::Duration;
 
-/// The maximum number of batches that wait for their response.
-const MAX_IN_FLIGHT: usize = 24;
+/// The maximum number of batches that wait for their response. It also limits the requests for a read index,
+/// which overlap in the same way.
+pub(crate) const MAX_IN_FLIGHT: usize = 24;
 
 pub(super) struct SentCommand {
     pub(super) call: Call,

@@ -169,9 +169,10 @@ impl Member {
             Sendable::Nothing => false,
             Sendable::EmptyBatch => return Some(Vec::new()),
             _ if callers.is_gathering() => false,
-            Sendable::Commands => !self.replica.is_leader() || self.poll_replication(cx),
+            Sendable::Commands => !self.replica.is_leader() || self.should_replicate(cx),
             Sendable::NextCommands => {
-                self.known.members.supports(leader, Revision::OVERLAPPING) && common.forwarding.poll_start(cx)
+                self.known.members.supports(leader, Revision::OVERLAPPING)
+                    && common.forwarding.should_start(cx)
             }
         };
         is_due.then(|| self.admit_calls(common, cx)).filter(|calls| !calls.is_empty())

@@ -161,7 +161,7 @@ impl Server {
         let leader = self.leader(cx.id()).map(|node| Leader { node, term: self.term() });
         let unconfirmed = &mut self.common.reads.unconfirmed;
         unconfirmed.set_leader(leader);
-        let Some(leader) = leader.filter(|_| unconfirmed.poll_request(cx)) else { return };
+        let Some(leader) = leader.filter(|_| unconfirmed.should_request(cx)) else { return };
         let request = unconfirmed.begin_request(cx.now());
         if leader.node == cx.id() {
             self.begin_round(Requester::ThisNode(request), cx);

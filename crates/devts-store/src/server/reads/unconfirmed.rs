@@ -5,15 +5,13 @@
 
 use super::read::Read;
 use crate::error::StoreError;
+use crate::machine::callers::sent::MAX_IN_FLIGHT;
 use crate::server::context::Cx;
 use crate::server::overlap::Overlap;
 use devts::NodeId;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Requests [overlap](Overlap) on a slow link, up to this number.
-const MAX_IN_FLIGHT: usize = 24;
 
 /// A deposed leader may never respond, so its requests are sent again to the next one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +70,7 @@ impl Unconfirmed {
     }
 
     /// Returns whether a request is due. If not, that takes a read, a response, a tick or a scheduled turn.
-    pub(super) fn poll_request(&mut self, cx: &Cx) -> bool {
+    pub(super) fn should_request(&mut self, cx: &Cx) -> bool {
         let requests = &mut self.requests;
         if requests.is_paused || self.reads.back().is_none_or(|(number, _)| *number <= requests.last_read) {
             return false;
@@ -80,7 +78,7 @@ impl Unconfirmed {
         match Arc::strong_count(&requests.in_flight) - 1 {
             0 => true,
             MAX_IN_FLIGHT.. => false,
-            _ => requests.overlap.poll_start(cx),
+            _ => requests.overlap.should_start(cx),
         }
     }
 
