@@ -4,6 +4,7 @@ use super::Client;
 use crate::error::StoreError;
 use crate::machine::callers::inbox::{Outcome, Request};
 use crate::machine::erased::AnyMachine;
+use crate::machine::loan::Unavailable;
 use crate::machine::observers::{Observer, Scope};
 use crate::machine::running::read_state;
 use crate::server::Server;
@@ -131,16 +132,18 @@ impl Client {
         T: Send + 'static,
         F: FnOnce(&dyn AnyMachine) -> T + Send + 'static,
     {
-        self.node.check_can_wait()?;
-        if let Some(state) = self.lent_state.try_borrow(self.node.now()) {
+        let started = self.begin_read()?;
+        let unavailable = match self.lent_state.try_borrow(started) {
             // The node may wait for this closure, so the closure must not wait for the node.
-            return as_turn(&self.node, || read_state(state.get(), read));
-        }
-        if self.lent_state.was_used() {
+            Ok(state) => return as_turn(&self.node, || read_state(state.get(), read)),
+            Err(unavailable) => unavailable,
+        };
+        if matches!(unavailable, Unavailable::UsedUp) {
             // Tokio would otherwise let dozens of loans pass before it polls its timers and sockets.
             yield_to_runtime(&self.node).await;
         }
-        self.read_replica(Monotonic, |server| server.machine().read(read)).await?
+        let result = self.queue_read(Monotonic, started, |server| server.machine().read(read));
+        result.await.unwrap_or(Err(StoreError::Stopped))?
     }
 
     /// Streams the distinct values of a projection of the local state.

@@ -15,9 +15,30 @@ impl Client {
         T: Send + 'static,
         F: FnOnce(&mut Server) -> T + Send + 'static,
     {
+        let started = self.begin_read()?;
+        self.queue_read(freshness, started, closure).await.unwrap_or(Err(StoreError::Stopped))
+    }
+
+    /// Checks that the caller may wait for the node, and returns the time from which its timeout counts.
+    pub(super) fn begin_read(&self) -> Result<Duration, StoreError> {
+        self.node.check_can_wait()?;
+        Ok(self.node.now())
+    }
+
+    /// Passes a read to the node. The receiver is cancelled if the node stops first.
+    pub(super) fn queue_read<T, F>(
+        &self,
+        freshness: Freshness,
+        started: Duration,
+        closure: F,
+    ) -> oneshot::Receiver<Result<T, StoreError>>
+    where
+        T: Send + 'static,
+        F: FnOnce(&mut Server) -> T + Send + 'static,
+    {
         let (caller, result) = oneshot::channel();
-        self.submit_read(freshness, Box::new((closure, caller)))?;
-        result.await.unwrap_or(Err(StoreError::Stopped))
+        self.submit_read(freshness, started, Box::new((closure, caller)));
+        result
     }
 
     /// Performs a linearizable read that no overload refuses.
@@ -38,13 +59,12 @@ impl Client {
     }
 
     #[inline(never)]
-    fn submit_read(&self, freshness: Freshness, work: Box<dyn Work>) -> Result<(), StoreError> {
-        self.node.check_can_wait()?;
+    fn submit_read(&self, freshness: Freshness, started: Duration, work: Box<dyn Work>) {
         let read = Read {
             work,
             freshness,
             priority: self.priority,
-            started: self.node.now(),
+            started,
             timeout: self.call_timeout,
             scope: Scope::current(),
             highest_seen: None,
@@ -53,6 +73,5 @@ impl Client {
             // The turn serves all callers that follow, so it does not belong to the trace of this one.
             devts::traces::untraced(|| self.node.post(|server, cx| server.on_reads(arrivals, cx)));
         }
-        Ok(())
     }
 }

@@ -37,18 +37,24 @@ impl Borrowed<'_> {
     }
 }
 
+/// Why a read has to queue.
+pub(crate) enum Unavailable {
+    /// The node or another task has the state, or the loan has expired without a read.
+    NotLent,
+    /// Tasks have read the state until the loan ran out.
+    UsedUp,
+}
+
 impl LoanSlot {
     /// Returns the state if it is available. This never blocks.
-    pub(crate) fn try_borrow(&self, now: Duration) -> Option<Borrowed<'_>> {
-        let mut slot = self.0.try_lock().ok()?;
-        let loan = slot.as_mut().filter(|loan| now < loan.until)?;
-        loan.reads_left = loan.reads_left.checked_sub(1)?;
-        Some(Borrowed(slot))
-    }
-
-    /// Returns whether tasks have read the state since the node last had it.
-    pub(crate) fn was_used(&self) -> bool {
-        self.0.try_lock().is_ok_and(|slot| slot.as_ref().is_some_and(|loan| loan.reads_left < MAX_READS))
+    pub(crate) fn try_borrow(&self, now: Duration) -> Result<Borrowed<'_>, Unavailable> {
+        let mut slot = self.0.try_lock().map_err(|_| Unavailable::NotLent)?;
+        let loan = slot.as_mut().ok_or(Unavailable::NotLent)?;
+        if now >= loan.until || loan.reads_left == 0 {
+            return Err(if loan.reads_left < MAX_READS { Unavailable::UsedUp } else { Unavailable::NotLent });
+        }
+        loan.reads_left -= 1;
+        Ok(Borrowed(slot))
     }
 }
 

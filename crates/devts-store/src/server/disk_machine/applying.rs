@@ -57,8 +57,9 @@ impl Worker {
         self.fail_waiters(&StoreError::Invalid { text: "the store is being restored, and gets another id" });
     }
 
-    pub(in crate::server) fn has_waiters(&self) -> bool {
-        !self.waiters.is_empty()
+    /// Returns whether a caller waits while the machine is idle, although it has commands to apply.
+    pub(in crate::server) fn holds_back_awaited_commands(&self) -> bool {
+        !self.waiters.is_empty() && self.jobs.is_idle() && self.backlog.first().is_some()
     }
 
     pub(super) fn fail_waiters(&mut self, error: &StoreError) {
@@ -125,7 +126,7 @@ impl Worker {
     /// last commands of a burst are therefore not delayed.
     fn is_gathering(&self, replica: &Replica, machine: &RunningMachine, cx: &Cx) -> bool {
         let expects_more = !replica.is_leader() && replica.applied() < replica.last().index;
-        let is_awaited = self.has_waiters() || !machine.callers.is_idle();
+        let is_awaited = !self.waiters.is_empty() || !machine.callers.is_idle();
         let is_small = self.backlog.first().is_some() && self.backlog.bytes() < GATHERED_BYTES;
         expects_more && !is_awaited && is_small && self.backlog.lag(cx.now()) < GATHERING
     }

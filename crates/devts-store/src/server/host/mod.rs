@@ -109,8 +109,8 @@ impl Host {
     }
 
     /// Returns whether local callers wait for a machine that follows on another thread.
-    pub(super) fn has_waiters(&self) -> bool {
-        self.disk().is_some_and(Worker::has_waiters)
+    pub(super) fn holds_back_awaited_commands(&self) -> bool {
+        self.disk().is_some_and(Worker::holds_back_awaited_commands)
     }
 
     /// Starts the background work that the applied commands call for, which lets the map drop them.

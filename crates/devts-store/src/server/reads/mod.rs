@@ -151,7 +151,7 @@ impl Server {
         }
         if !self.common.reads.slices.is_paused() && self.common.reads.has_due(self.applied()) {
             self.run_slice(cx);
-            if self.common.host.has_waiters() {
+            if self.common.host.holds_back_awaited_commands() {
                 self.advance(cx); // a follower may be gathering the commands that a barrier needs
             }
         }

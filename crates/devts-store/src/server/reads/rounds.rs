@@ -149,15 +149,17 @@ impl Member {
     fn ping_voters(&mut self, cx: &mut Cx) -> Option<u64> {
         let now = cx.now();
         let members = &self.known.members;
-        let voters = self.replica.other_voters().filter_map(|disk| Some((disk, members.node(disk)?)));
-        let voters = Vec::from_iter(voters);
-        let echoes =
-            |&(disk, node): &_| members.supports(node, Revision::OVERLAPPING) && !self.abstains(disk, now);
-        if self.is_silent(now) || !voters.iter().all(echoes) {
+        let needs_heartbeat = |disk| {
+            let echoes = |node| members.supports(node, Revision::OVERLAPPING) && !self.abstains(disk, now);
+            members.node(disk).is_some_and(|node| !echoes(node))
+        };
+        if self.is_silent(now) || self.replica.other_voters().any(needs_heartbeat) {
             return None;
         }
         let ping = self.replica.ping()?;
-        voters.into_iter().for_each(|(_, node)| _ = cx.send(node, ping));
+        for node in self.replica.other_voters().filter_map(|disk| members.node(disk)) {
+            _ = cx.send(node, ping);
+        }
         Some(ping.round)
     }
 }
