@@ -6,6 +6,7 @@ use super::context::Cx;
 use super::member::Member;
 use super::phase::Fault;
 use super::polled::Polled;
+use super::retention::Limits;
 use crate::storage::journal::{JournalState, Records, StartedCheckpoint, write};
 use crate::support::logging::{log_line, warn_throttled};
 use crate::waiters::writers::Writers;
@@ -67,8 +68,9 @@ impl Member {
         if self.journal_state == JournalState::Idle
             && (self.replica.has_output() || self.needs_early_checkpoint())
         {
-            self.write_if_needed(common, cx);
-            self.trim_log(common);
+            let limits = common.host.log_limits(common.machine_type, &self.replica);
+            self.write_if_needed(&limits, cx);
+            self.trim_log(&limits, common);
             self.flush_packets(cx);
         }
         if self.replica.has_effects() {
@@ -78,13 +80,13 @@ impl Member {
         Ok(())
     }
 
-    fn write_if_needed(&mut self, common: &Common, cx: &Cx) {
-        if !self.replica.has_records() && !self.is_checkpoint_due(common) {
+    fn write_if_needed(&mut self, limits: &Limits, cx: &Cx) {
+        if !self.replica.has_records() && !self.is_checkpoint_due(limits) {
             return;
         }
         let records = self.replica.begin_write();
         // These records count towards the next checkpoint.
-        let state = self.is_checkpoint_due(common).then(|| self.begin_checkpoint(common));
+        let state = self.is_checkpoint_due(limits).then(|| self.begin_checkpoint(limits));
         self.journal_state = JournalState::Writing;
         self.volume.on_write(records.encoded.len());
         self.latency.begin(cx.now(), records.encoded.len(), self.replica.extra_time_for_write(&records));

@@ -151,24 +151,21 @@ impl Server {
 }
 
 impl Member {
-    pub(super) fn is_checkpoint_due(&self, common: &Common) -> bool {
-        let limits = common.host.log_limits(common.machine_type, &self.replica);
+    pub(super) fn is_checkpoint_due(&self, limits: &Limits) -> bool {
         self.needs_early_checkpoint()
             || (!self.writes_checkpoint && self.replica.needs_checkpoint(limits.journal))
     }
 
     /// Returns the state for a checkpoint that follows the write which has just begun.
-    pub(super) fn begin_checkpoint(&mut self, common: &Common) -> DurableState {
-        let limits = common.host.log_limits(common.machine_type, &self.replica);
+    pub(super) fn begin_checkpoint(&mut self, limits: &Limits) -> DurableState {
         self.volume.on_checkpoint_started(&self.replica);
-        self.replica.checkpoint(self.retention.next_after(&limits, &self.replica))
+        self.replica.checkpoint(self.retention.next_after(limits, &self.replica))
     }
 
     /// Trims the log in memory.
-    pub(super) fn trim_log(&mut self, common: &Common) {
+    pub(super) fn trim_log(&mut self, limits: &Limits, common: &Common) {
         let replica = &mut self.replica;
-        let limits = common.host.log_limits(common.machine_type, replica);
-        let retained = self.retention.next_after(&limits, replica);
+        let retained = self.retention.next_after(limits, replica);
         let is_connected = |disk| self.known.members.node(disk).is_some();
         let needed = match retained {
             None => replica.needed_after(is_connected),
