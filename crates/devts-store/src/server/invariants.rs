@@ -67,5 +67,10 @@ impl Member {
 
         // Followers are sent the retained entries as committed ones of this log.
         assert_ordered(&[("end of the retained log", self.retention.last_index().unwrap_or(0)), last]);
+
+        // The turn that resumes a backlog also continues it. A later slice would otherwise take the idle time
+        // for a delay of the machine.
+        let applying = &self.applying;
+        assert_eq!(applying.has_backlog(), applying.is_paused(), "store invariant: a backlog has its turn");
     }
 }
