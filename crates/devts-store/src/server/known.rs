@@ -3,11 +3,11 @@
 //! Each phase passes it to the next, so a disk error forgets none of it. A restore changes the disk id, and
 //! with it replaces all of this at once.
 
+use super::abstention::Rollback;
 use super::context::Cx;
 use super::machine::divergence::Comparisons;
 use super::machine::upgrades::Upgrade;
 use super::notes::Notes;
-use super::rollback::Rollback;
 use crate::machine::erased::MachineType;
 use crate::machine::vocabulary::Vocabulary;
 use crate::raft::members::Members;

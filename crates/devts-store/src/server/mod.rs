@@ -11,6 +11,7 @@
 //! The same goes for the completion of background work. See [`epoch`].
 
 pub(crate) mod abdication;
+pub(crate) mod abstention;
 mod announcement;
 mod apply;
 mod availability;
@@ -48,10 +49,10 @@ mod pre_vote;
 mod quorum;
 mod readiness;
 pub(crate) mod reads;
+pub(crate) mod reports;
 mod requests;
 pub(crate) mod restore;
 pub(crate) mod retention;
-pub(crate) mod rollback;
 pub(crate) mod second_store;
 mod sending;
 pub(crate) mod shutdown;

@@ -1,8 +1,8 @@
-//! Detects that this node's disk was rolled back, and suspends its vote until it has caught up.
+//! The reports that the nodes of a store exchange about their disks.
 //!
 //! Voters report their [`Progress`] to their peers, which respond with what they remembered before. Each node
-//! also notes its own progress beside its log, which reveals a damaged end even if those peers are down.
-//! [`rules::voting`](crate::rules::voting) decides what the node may do meanwhile.
+//! also notes its own progress beside its log, which reveals a damaged end even if those peers are down. A
+//! node that finds its disk rolled back starts an [`abstention`](super::abstention).
 //!
 //! A report also says whether the voter is stalled or short of space, whether a node is slow, and which
 //! messages it handles.
@@ -11,7 +11,7 @@ use super::Server;
 use super::common::Common;
 use super::context::Cx;
 use super::member::Member;
-use crate::raft::message::{Body, ClientRequest, ClientResponse, Packet, Revision};
+use crate::raft::message::{Packet, Revision};
 use crate::raft::replica::Replica;
 use crate::rules::health::Verdict;
 use crate::rules::rival::Rival;
@@ -19,23 +19,17 @@ use crate::rules::space::Supply;
 use crate::rules::voting::{Voter, has_lost_end_of_log, is_rolled_back};
 use crate::storage::progress::{OwnProgress, Progress, Remembered};
 use crate::storage::record::{DiskId, Position};
-use crate::support::logging::{log_line, warn_throttled};
 use devts::Event;
 use devts::toolkit::unblock_disk;
 use devts_proto::sorted::SortedMap;
-use log::Level;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::rollback";
-
 /// The interval between two reports to a peer, and the timeout of each. It is also the interval between two
 /// saves.
-const INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const INTERVAL: Duration = Duration::from_millis(500);
 /// How long a peer's verdict counts. A slow node's reports may be late, which must not return its vote.
 const VERDICT_TTL: Duration = Duration::from_secs(10);
-/// How long a node abstains before it logs what it is waiting for.
-const WARN_AFTER: Duration = Duration::from_secs(5);
 
 /// Reports the progress of the sender's disk.
 #[derive(Debug, Serialize, Deserialize, Event)]
@@ -71,14 +65,6 @@ pub(crate) struct ProgressResponse {
     revision: Revision,
 }
 
-/// The leader has noticed that this disk lost acknowledged entries. Unlike the periodic reports, that also
-/// covers the most recent entries.
-#[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.rolled-back", codec = "cbor", reply = (), background)]
-pub(crate) struct RolledBack {
-    disk: DiskId,
-}
-
 /// The exchange of reports with one peer.
 #[derive(Debug, Default)]
 struct Exchange {
@@ -99,53 +85,6 @@ struct Exchange {
     verdict: (Verdict, Duration),
     /// The space and the verdict of this node in its last report to the peer.
     reported: (Supply, Verdict),
-}
-
-/// The state of a node that knows that its disk was rolled back.
-#[derive(Debug)]
-struct Abstention {
-    since: Duration,
-    /// The highest term that the disk is known to have had.
-    term: u64,
-    /// A leader's commit index from after the rollback. The node votes again once its disk has reached it.
-    target: Option<u64>,
-    next_request: Duration,
-}
-
-/// Whether this disk is known to have been rolled back. A disk error must not make the node vote again.
-#[derive(Debug, Default)]
-pub(super) struct Rollback {
-    abstention: Option<Abstention>,
-    /// Whether the rollback has been logged since the disk was opened. Each peer may point it out.
-    has_noticed: bool,
-}
-
-impl Rollback {
-    /// A node that was abstaining continues to, unless its disk now has nothing to catch up from.
-    pub(super) fn on_reopened(&mut self, has_replica: bool) {
-        self.abstention.take_if(|_| !has_replica);
-        self.has_noticed = false;
-    }
-
-    /// Returns whether this node's vote is suspended.
-    pub(super) fn is_abstaining(&self) -> bool {
-        self.abstention.is_some()
-    }
-
-    /// Suspends this node's vote. `term` is a term that the disk is known to have had.
-    fn abstain(&mut self, term: u64, cx: &Cx) {
-        if !std::mem::replace(&mut self.has_noticed, true) {
-            let text = "this node's disk holds less than it had acknowledged: it was restored from an old copy, \
-                        such as a volume snapshot, is damaged, or does not honor fsync. The node does not vote \
-                        until it has caught up";
-            log_line(cx, Level::Warn, LOG_TARGET, text);
-            let now = cx.now();
-            self.abstention = Some(Abstention { since: now, term, target: None, next_request: now });
-        }
-        if let Some(abstention) = &mut self.abstention {
-            abstention.term = abstention.term.max(term);
-        }
-    }
 }
 
 /// The reports that a member has exchanged with its peers since it opened its disk.
@@ -199,6 +138,17 @@ impl Reports {
         self.note(OwnProgress { committed: own.committed.merged(progress), tail: own.tail.max(tail), ..own });
     }
 
+    /// Keeps a request for a vote until the next response to a report, which may allow the vote.
+    pub(super) fn hold_vote(&mut self, request: Packet) {
+        self.held_vote = Some(request);
+    }
+
+    /// Forgets the progress that this disk has lost. If no replica had those entries, the notes would reveal
+    /// the same loss at each start.
+    pub(super) fn forget_loss(&mut self, disk: DiskId) {
+        self.note(OwnProgress { disk, committed: self.durable, tail: Position::default() });
+    }
+
     fn note(&mut self, own: OwnProgress) {
         self.has_unsaved_changes |= std::mem::replace(&mut self.remembered.own, own) != own;
     }
@@ -230,13 +180,6 @@ impl Server {
             reinstatements: known.reinstatements,
             revision: Revision::CURRENT,
         })
-    }
-
-    pub(crate) fn on_rolled_back(&mut self, RolledBack { disk }: RolledBack, cx: &Cx) {
-        let known = self.phase.known_mut();
-        if disk == known.me {
-            known.rollback.abstain(0, cx);
-        }
     }
 }
 
@@ -289,7 +232,8 @@ impl Member {
         }
     }
 
-    fn voter(&self) -> Voter {
+    /// Returns what decides whether this node may vote.
+    pub(super) fn voter(&self) -> Voter {
         let config = self.replica.voters();
         let exchanges = self.reports.exchanges.iter();
         Voter {
@@ -305,30 +249,6 @@ impl Member {
                 .collect(),
             log_ends: exchanges.filter_map(|(disk, exchange)| Some((*disk, exchange.last?))).collect(),
         }
-    }
-
-    /// Returns whether this node may vote for itself.
-    pub(super) fn may_campaign(&self) -> bool {
-        self.voter().may_support(self.replica.last())
-    }
-
-    /// Returns a Raft message if the replica may handle it now.
-    pub(super) fn admit(&mut self, packet: Packet) -> Option<Packet> {
-        if let Body::RequestVote { last } = packet.body
-            && !self.voter().may_vote_for(packet.from, last)
-        {
-            self.reports.held_vote = Some(packet);
-            return None;
-        }
-        // The disk has forgotten that this term is over, and must not help its leader to commit. It may be
-        // the only one to know, so it does not just drop the message: its response deposes that leader.
-        if let Some(abstention) = &self.known.rollback.abstention
-            && matches!(packet.body, Body::AppendEntries { .. })
-            && packet.term < abstention.term
-        {
-            self.replica.adopt_term(abstention.term, packet.from);
-        }
-        Some(packet)
     }
 
     /// Sends the reports that are due, saves those of the peers, and ends an abstention.
@@ -403,46 +323,6 @@ impl Member {
             }
             let held_vote = member.reports.held_vote.take();
             held_vote.map_or(Ok(()), |vote| member.receive(vote, &mut None, common, cx))
-        });
-    }
-
-    /// Notifies a follower that it has lost entries which it had acknowledged to this leader.
-    pub(super) fn report_rollback(&self, disk: DiskId, cx: &Cx) {
-        let Some(node) = self.known.members.node(disk) else { return };
-        let handle = cx.handle();
-        cx.spawn(async move { _ = handle.request(node, RolledBack { disk }).await });
-    }
-
-    fn review_abstention(&mut self, cx: &Cx) {
-        let leader = self.leader(cx.id());
-        let Some(abstention) = &mut self.known.rollback.abstention else { return };
-        if let Some(target) = abstention.target {
-            if self.reports.durable.index >= target {
-                self.known.rollback.abstention = None;
-                // If no replica had the lost entries, the notes would reveal the same loss at each start.
-                let committed = self.reports.durable;
-                self.reports.note(OwnProgress { disk: self.known.me, committed, tail: Position::default() });
-                log_line(cx, Level::Info, LOG_TARGET, "this node has caught up, and votes again");
-            }
-            return;
-        }
-        if cx.now() >= abstention.since + WARN_AFTER {
-            let text = "the store has no leader, and this node cannot vote because its disk is an old copy. Start \
-                        all voters. If that does not help, run `devts store recover`";
-            warn_throttled(cx, LOG_TARGET, "abstaining", text);
-        }
-        let Some(leader) = leader.filter(|_| cx.now() >= abstention.next_request) else { return };
-        abstention.next_request = cx.now() + INTERVAL;
-        let handle = cx.handle();
-        let read_index =
-            async move { handle.request(leader, ClientRequest::Read).timeout(4 * INTERVAL).await };
-        self.then(cx, read_index, |member, _, _, response| {
-            if let (Ok(ClientResponse::Read(index)), Some(abstention)) =
-                (response, &mut member.known.rollback.abstention)
-            {
-                abstention.target.get_or_insert(index);
-            }
-            Ok(())
         });
     }
 }
