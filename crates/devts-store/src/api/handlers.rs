@@ -4,8 +4,8 @@
 //! this crate, and not in each program.
 
 use crate::raft::message::{
-    ClientRequest, ClientResponse, FollowerQuery, Hello, Introduction, LeadershipQuery, NewerLogQuery,
-    ProposalPosition, ProposeInTerm, Refusal, WitnessedRead,
+    AttestedRead, ClientRequest, ClientResponse, FollowerQuery, Hello, Introduction, LeadershipQuery,
+    NewerLogQuery, ProposalPosition, ProposeInTerm, Refusal,
 };
 use crate::raft::placement::Placement;
 use crate::remote::backup::{BackupRequest, StaleBackupRequest};
@@ -75,7 +75,7 @@ fn calls_of_replicas(table: &mut Table) {
         ClientRequest::Write(write) => _ = handlers::write(server, write, reply, cx),
         ClientRequest::Read => server.on_read_request(None, reply, cx),
     });
-    table.on_deferred(|server, WitnessedRead { follower }, reply, cx| {
+    table.on_deferred(|server, AttestedRead { follower }, reply, cx| {
         server.on_read_request(Some(follower), reply, cx);
     });
     table.on_deferred(|server, ProposeInTerm { term, propose }, reply, cx| match term == server.term() {

@@ -86,7 +86,7 @@ pub(crate) enum ClientRequest {
 
 /// Says that a disk was in this term when it sent the message, and so had elected no later leader.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Witness {
+pub(crate) struct Attestation {
     pub(crate) store_id: u64,
     pub(crate) disk: DiskId,
     pub(crate) term: u64,
@@ -97,22 +97,22 @@ pub(crate) struct Witness {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.ping", background)]
 pub(crate) struct Ping {
-    pub(crate) leader: Witness,
+    pub(crate) leader: Attestation,
     pub(crate) round: u64,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.echo", background)]
 pub(crate) struct Echo {
-    pub(crate) follower: Witness,
+    pub(crate) follower: Attestation,
     pub(crate) round: u64,
 }
 
 /// A [`ClientRequest::Read`] that needs no round if its sender and the leader are a quorum.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.read-index", reply = ClientResponse, background)]
-pub(crate) struct WitnessedRead {
-    pub(crate) follower: Witness,
+pub(crate) struct AttestedRead {
+    pub(crate) follower: Attestation,
 }
 
 /// Says which messages a node handles. It is 0 up to release 0.1.3.

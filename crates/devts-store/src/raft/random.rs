@@ -11,7 +11,7 @@
 mod history;
 mod host;
 
-use super::message::{Echo, Packet, Ping, Witness};
+use super::message::{Attestation, Echo, Packet, Ping};
 use super::replica::{Packets, Replica};
 use crate::from_seeds::from_seeds;
 use crate::storage::map::{Precondition, Write};
@@ -35,7 +35,7 @@ enum Message {
     Ping(Ping),
     Echo(Echo),
     /// A request for a read index, with [`Read::seen`].
-    Read(Witness, u64),
+    Read(Attestation, u64),
 }
 
 struct World {
@@ -172,7 +172,7 @@ impl World {
         let seen = self.history.seen();
         let Host { replica: Some(replica), reads, .. } = &mut self.hosts[id as usize] else { return };
         if !replica.is_ready() {
-            let request = replica.witness().map(|follower| Message::Read(follower, seen));
+            let request = replica.attestation().map(|follower| Message::Read(follower, seen));
             return request.into_iter().for_each(|request| self.send(id, asked, request));
         }
         let ping = if uses_heartbeat { None } else { replica.ping() };

@@ -50,7 +50,7 @@ impl History {
     /// Checks the leader of a term, and the reads whose round it has confirmed.
     pub(super) fn check_leader(&mut self, replica: &Replica, reads: &mut Vec<Read>) {
         // A single voter leads before its term is durable, and may forget that term.
-        if replica.is_leader() && replica.witness().is_some() {
+        if replica.is_leader() && replica.attestation().is_some() {
             let leader = *self.leaders.entry(replica.term()).or_insert(replica.me());
             assert_eq!(leader, replica.me(), "term {} has two leaders", replica.term());
         }

@@ -1,7 +1,7 @@
 //! Rounds, with which a leader confirms that its followers still respond to it.
 
 use super::{Replica, Round};
-use crate::raft::message::{Echo, Ping, Witness};
+use crate::raft::message::{Attestation, Echo, Ping};
 use crate::storage::record::DiskId;
 use devts_proto::sorted::SortedMap;
 use std::collections::BTreeSet;
@@ -22,14 +22,14 @@ impl Replica {
 
     /// Starts a round with a ping, which the caller sends. If that is lost, the next heartbeat stands in.
     pub(crate) fn ping(&mut self) -> Option<Ping> {
-        let leader = self.witness()?;
+        let leader = self.attestation()?;
         self.round += 1;
         Some(Ping { leader, round: self.round })
     }
 
     /// Returns the response to a ping of this term.
     pub(crate) fn echo(&self, Ping { leader, round }: Ping) -> Option<Echo> {
-        Some(Echo { follower: self.witness().filter(|_| self.shares_term_with(leader))?, round })
+        Some(Echo { follower: self.attestation().filter(|_| self.shares_term_with(leader))?, round })
     }
 
     pub(crate) fn on_echo(&mut self, Echo { follower, round }: Echo) {
@@ -44,17 +44,17 @@ impl Replica {
     }
 
     /// Returns `None` while a term, a vote or a snapshot waits for the disk.
-    pub(crate) fn witness(&self) -> Option<Witness> {
-        let witness = Witness { store_id: self.store_id(), disk: self.me, term: self.term() };
-        self.durability.is_state_durable().then_some(witness)
+    pub(crate) fn attestation(&self) -> Option<Attestation> {
+        let attestation = Attestation { store_id: self.store_id(), disk: self.me, term: self.term() };
+        self.durability.is_state_durable().then_some(attestation)
     }
 
     /// Returns whether this follower and this leader confirm a read as well as a round would.
-    pub(crate) fn is_confirmed_by(&self, follower: Witness) -> bool {
+    pub(crate) fn is_confirmed_by(&self, follower: Attestation) -> bool {
         self.shares_term_with(follower) && self.is_quorum(|disk| disk == self.me || disk == follower.disk)
     }
 
-    fn shares_term_with(&self, peer: Witness) -> bool {
+    fn shares_term_with(&self, peer: Attestation) -> bool {
         peer.store_id == self.store_id() && peer.term == self.term()
     }
 

@@ -1,7 +1,7 @@
 //! Unit tests that pass messages between replicas by hand.
 
 use super::{Packets, Replica};
-use crate::raft::message::{Body, Packet, Witness};
+use crate::raft::message::{Attestation, Body, Packet};
 use crate::storage::map::{Map, Precondition, Write};
 use crate::storage::proposal::Proposal;
 use crate::storage::record::{Configuration, Entry, Position};
@@ -286,15 +286,20 @@ fn echo_during_a_write_confirms_a_round_but_neither_commits_nor_repeats_entries(
 #[test]
 fn request_of_a_follower_confirms_a_read_only_in_the_same_term_and_with_both_majorities() {
     let (mut leader, follower) = settled_pair();
-    let witness = follower.witness().unwrap();
-    assert!(leader.is_confirmed_by(witness));
-    for other in
-        [Witness { term: 9, ..witness }, Witness { store_id: 9, ..witness }, Witness { disk: 9, ..witness }]
-    {
+    let attestation = follower.attestation().unwrap();
+    assert!(leader.is_confirmed_by(attestation));
+    for other in [
+        Attestation { term: 9, ..attestation },
+        Attestation { store_id: 9, ..attestation },
+        Attestation { disk: 9, ..attestation },
+    ] {
         assert!(!leader.is_confirmed_by(other), "{other:?}");
     }
     assert!(leader.propose_config(&Configuration { new_voters: [1, 3].into(), ..leader.voters() }));
-    assert!(!leader.is_confirmed_by(witness) && !leader.is_confirmed_by(Witness { disk: 3, ..witness }));
+    assert!(
+        !leader.is_confirmed_by(attestation)
+            && !leader.is_confirmed_by(Attestation { disk: 3, ..attestation })
+    );
 }
 
 /// The only voter wins its election and commits its entries without any message.

@@ -18,7 +18,7 @@ use super::context::Cx;
 use super::slices::Slices;
 use crate::error::StoreError;
 use crate::raft::lateness::TICK;
-use crate::raft::message::{ClientRequest, ClientResponse, Revision, WitnessedRead};
+use crate::raft::message::{AttestedRead, ClientRequest, ClientResponse, Revision};
 use crate::support::inbox::{Arrivals, Queued};
 use crate::support::overload::{Excess, Priority, report_refusals};
 use devts::__private::Overload;
@@ -172,13 +172,13 @@ impl Server {
 
     fn ask_leader(&self, leader: NodeId, request: IndexRequest, cx: &Cx) {
         let is_supported = self.phase.known().members.supports(leader, Revision::OVERLAPPING);
-        let member = self.phase.member().filter(|member| is_supported && member.may_witness(cx));
-        let witness = member.and_then(|member| member.replica.witness());
+        let member = self.phase.member().filter(|member| is_supported && member.may_attest(cx));
+        let attestation = member.and_then(|member| member.replica.attestation());
         let timeout = request.timeout.max(MIN_TIMEOUT);
         let node = cx.handle();
         let response = async move {
-            match witness {
-                Some(follower) => node.request(leader, WitnessedRead { follower }).timeout(timeout).await,
+            match attestation {
+                Some(follower) => node.request(leader, AttestedRead { follower }).timeout(timeout).await,
                 None => node.request(leader, ClientRequest::Read).timeout(timeout).await,
             }
         };

@@ -3,7 +3,7 @@
 use super::Reads;
 use super::unconfirmed::IndexRequest;
 use crate::error::StoreError;
-use crate::raft::message::{ClientResponse, Echo, Ping, Refusal, Revision, Witness};
+use crate::raft::message::{Attestation, ClientResponse, Echo, Ping, Refusal, Revision};
 use crate::raft::replica::Replica;
 use crate::server::Server;
 use crate::server::context::Cx;
@@ -91,7 +91,7 @@ impl Server {
     /// Handles the request of a peer for a read index.
     pub(crate) fn on_read_request(
         &mut self,
-        follower: Option<Witness>,
+        follower: Option<Attestation>,
         reply: Reply<ClientResponse>,
         cx: &mut Cx,
     ) {
@@ -124,7 +124,7 @@ impl Server {
     }
 
     pub(crate) fn on_ping(&mut self, ping: Ping, cx: &mut Cx) {
-        let member = self.phase.member().filter(|member| member.may_witness(cx));
+        let member = self.phase.member().filter(|member| member.may_attest(cx));
         if let Some(echo) = member.and_then(|member| member.replica.echo(ping)) {
             _ = cx.send(cx.from(), echo);
         }
@@ -140,7 +140,7 @@ impl Server {
 
 impl Member {
     /// A node that abstains may have forgotten a later term.
-    pub(super) fn may_witness(&self, cx: &Cx) -> bool {
+    pub(super) fn may_attest(&self, cx: &Cx) -> bool {
         !self.known.rollback.is_abstaining() && !self.is_silent(cx.now())
     }
 
