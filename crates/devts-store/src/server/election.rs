@@ -60,7 +60,8 @@ impl Member {
     /// Brings the next election forward if the node that has left or failed was the leader.
     pub(super) fn on_peer_gone(&mut self, node: NodeId, common: &Common, cx: &Cx) {
         self.last_forwarded.remove(&node);
-        if self.leader(cx.id()) == Some(node) {
+        // The view changes before this notification, so a tick may already have forgotten the node's `Hello`.
+        if self.replica.leader().and_then(|leader| self.known.members.last_node(leader)) == Some(node) {
             self.leader_contact = None; // the next process with that disk does not lead
             self.campaign_without(node, Duration::ZERO, common, cx);
         }

@@ -8,6 +8,7 @@ use devts::Result;
 use devts::sim::{self, Fault, World};
 use devts_store::StoreHandle;
 use futures_util::future::{join, try_join};
+use std::ops::Range;
 use std::time::Duration;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -114,8 +115,19 @@ fn voters_on_a_slow_link_elect_a_leader() {
 /// The followers learn of the crash at different times, and must not keep each other from campaigning.
 #[test]
 fn leader_that_is_killed_is_replaced_without_an_election_timeout() {
-    let mut times = Vec::new();
-    for seed in 0..8 {
+    assert_first_voter_replaces_a_killed_leader(0..8);
+}
+
+/// In about one run of fifty, a tick sees that the leader has left the view before the voter is notified.
+#[test]
+#[ignore = "slow"]
+fn leader_that_is_killed_just_before_a_tick_is_replaced_as_quickly() {
+    assert_first_voter_replaces_a_killed_leader(8..150);
+}
+
+/// The second voter would campaign only after 200 ms.
+fn assert_first_voter_replaces_a_killed_leader(seeds: Range<u64>) {
+    for seed in seeds {
         with_hosts(seed, async |world, hosts| {
             let stores = start_all::<Stock>(&hosts[..3]).await?;
             let first = leader(&stores).await?;
@@ -123,11 +135,9 @@ fn leader_that_is_killed_is_replaced_without_an_election_timeout() {
             let killed_at = world.now();
             world.apply(&Fault::kill(hosts[first].id()))?;
             stores[(first + 1) % 3].apply(Order::Tea(1)).await?;
-            times.push(world.now() - killed_at);
+            let took = world.now() - killed_at;
+            assert!(took < 150 * MILLISECOND, "{took:?} with random seed {seed}");
             Ok(())
         });
     }
-    // In a few percent of the runs, it takes 200 ms longer, which is the stagger of the voters.
-    times.sort();
-    assert!(times[5] < 150 * MILLISECOND && times[7] < 350 * MILLISECOND, "{times:?}");
 }
