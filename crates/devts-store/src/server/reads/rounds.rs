@@ -3,7 +3,7 @@
 use super::Reads;
 use super::unconfirmed::IndexRequest;
 use crate::error::StoreError;
-use crate::raft::message::{ClientResponse, Echo, Ping, Refusal, Revision, Witness};
+use crate::raft::message::{Attestation, ClientResponse, Echo, Ping, Refusal, Revision};
 use crate::raft::replica::Replica;
 use crate::server::Server;
 use crate::server::context::Cx;
@@ -91,7 +91,7 @@ impl Server {
     /// Handles the request of a peer for a read index.
     pub(crate) fn on_read_request(
         &mut self,
-        follower: Option<Witness>,
+        follower: Option<Attestation>,
         reply: Reply<ClientResponse>,
         cx: &mut Cx,
     ) {
@@ -124,7 +124,7 @@ impl Server {
     }
 
     pub(crate) fn on_ping(&mut self, ping: Ping, cx: &mut Cx) {
-        let member = self.phase.member().filter(|member| member.may_witness(cx));
+        let member = self.phase.member().filter(|member| member.may_attest(cx));
         if let Some(echo) = member.and_then(|member| member.replica.echo(ping)) {
             _ = cx.send(cx.from(), echo);
         }
@@ -140,7 +140,7 @@ impl Server {
 
 impl Member {
     /// A node that abstains may have forgotten a later term.
-    pub(super) fn may_witness(&self, cx: &Cx) -> bool {
+    pub(super) fn may_attest(&self, cx: &Cx) -> bool {
         !self.known.rollback.is_abstaining() && !self.is_silent(cx.now())
     }
 
@@ -149,15 +149,17 @@ impl Member {
     fn ping_voters(&mut self, cx: &mut Cx) -> Option<u64> {
         let now = cx.now();
         let members = &self.known.members;
-        let voters = self.replica.other_voters().filter_map(|disk| Some((disk, members.node(disk)?)));
-        let voters = Vec::from_iter(voters);
-        let echoes =
-            |&(disk, node): &_| members.supports(node, Revision::OVERLAPPING) && !self.abstains(disk, now);
-        if self.is_silent(now) || !voters.iter().all(echoes) {
+        let needs_heartbeat = |disk| {
+            let echoes = |node| members.supports(node, Revision::OVERLAPPING) && !self.abstains(disk, now);
+            members.node(disk).is_some_and(|node| !echoes(node))
+        };
+        if self.is_silent(now) || self.replica.other_voters().any(needs_heartbeat) {
             return None;
         }
         let ping = self.replica.ping()?;
-        voters.into_iter().for_each(|(_, node)| _ = cx.send(node, ping));
+        for node in self.replica.other_voters().filter_map(|disk| members.node(disk)) {
+            _ = cx.send(node, ping);
+        }
         Some(ping.round)
     }
 }
