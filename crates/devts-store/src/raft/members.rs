@@ -1,6 +1,6 @@
 //! Tracks a node's peers: the disk that each of them has, and the store that it belongs to.
 
-use super::message::{Hello, Revision};
+use super::message::Hello;
 use super::placement::Placement;
 use crate::storage::backup::MAX_DISK_ID;
 use crate::storage::record::{Configuration, DiskId};
@@ -32,8 +32,6 @@ pub(crate) struct Members {
     placements: SortedMap<DiskId, Placement>,
     /// The peers that have the same command schema as this node.
     verified: SortedMap<NodeId, Life>,
-    /// The revisions that the running peers have reported.
-    revisions: SortedMap<NodeId, Revision>,
     /// The disks whose nodes have left gracefully, or were killed after they had announced their stop.
     left: BTreeSet<DiskId>,
     /// The nodes that have announced their stop, with their disks and the time of the first announcement.
@@ -59,19 +57,6 @@ impl Members {
     /// Returns the disk of this member.
     pub(crate) fn disk(&self, node: NodeId) -> Option<DiskId> {
         self.known.get(&node).map(|hello| hello.disk)
-    }
-
-    pub(crate) fn set_revision(&mut self, node: NodeId, revision: Revision) {
-        self.revisions.insert(node, revision);
-    }
-
-    pub(crate) fn knows_revision(&self, node: NodeId) -> bool {
-        self.revisions.contains_key(&node)
-    }
-
-    /// Returns whether a peer is known to handle the messages of this revision.
-    pub(crate) fn supports(&self, node: NodeId, revision: Revision) -> bool {
-        self.revisions.get(&node).is_some_and(|reported| *reported >= revision)
     }
 
     pub(crate) fn set_placement(&mut self, disk: DiskId, placement: Placement) {
@@ -186,7 +171,6 @@ impl Members {
 
     pub(crate) fn retain_nodes(&mut self, nodes: &[NodeId]) {
         self.known.retain(|node, _| nodes.contains(node));
-        self.revisions.retain(|node, _| nodes.contains(node));
     }
 
     /// Forgets the disks that are no longer part of the Raft configuration, except for `me`.
@@ -285,7 +269,6 @@ impl Members {
     pub(crate) fn forget(&mut self, node: NodeId) {
         self.known.remove(&node);
         self.verified.remove(&node);
-        self.revisions.remove(&node);
         self.left.extend(self.stopping.remove(&node).map(|(disk, _)| disk));
         self.next_review = Duration::ZERO;
     }

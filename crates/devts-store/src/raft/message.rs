@@ -115,14 +115,13 @@ pub(crate) struct AttestedRead {
     pub(crate) follower: Attestation,
 }
 
-/// Says which messages a node handles. It is 0 up to release 0.1.3.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// Says which messages a node handles. Only 0.1.4 reads it: without it, that release would send no `ping`,
+/// `read-index` or `next-commands` to this node.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Revision(u32);
 
 impl Revision {
-    /// Adds `ping`, `echo`, `read-index` and `next-commands`.
-    pub(crate) const OVERLAPPING: Revision = Revision(1);
-    pub(crate) const CURRENT: Revision = Revision::OVERLAPPING;
+    pub(crate) const CURRENT: Revision = Revision(1);
 }
 
 /// A write that a node forwards to the leader, which sends the write's [`ProposalPosition`] immediately.

@@ -9,7 +9,7 @@ mod liveness;
 pub(crate) mod members;
 pub(crate) mod message;
 pub(crate) mod placement;
-mod quorum;
+pub(crate) mod quorum;
 #[cfg(test)]
 mod random;
 pub(crate) mod replica;

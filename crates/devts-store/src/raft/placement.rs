@@ -9,10 +9,9 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct Placement {
     pub(crate) zone: Option<String>,
     pub(crate) never_votes: bool,
-    /// Whether the disk is blank, and its node permits a store without a backup. 0.1.3 does not report this,
-    /// and must not count as permitting one.
+    /// Whether the disk is blank, and its node permits a store without a backup.
     pub(crate) may_bootstrap: bool,
-    /// The [`InitialFiles`] of a blank disk. The fields are separate because 0.1.3 knows the size.
+    /// The [`InitialFiles`] of a blank disk. The wire format has them as separate fields.
     initial_size: Option<u64>,
     initial_digest: u64,
     is_import: bool,

@@ -1,7 +1,6 @@
 //! Membership changes: the leader decides which disks vote and which only replicate.
 
 use super::members::{Members, short};
-pub(crate) use super::quorum::quorum_of;
 use super::replica::Replica;
 use super::spread::Spread;
 use crate::storage::record::{Configuration, DiskId};

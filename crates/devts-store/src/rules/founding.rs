@@ -5,7 +5,7 @@
 //! store.
 
 use super::disk_id::InitialData;
-use crate::raft::voters::quorum_of;
+use crate::raft::quorum::quorum_of;
 use crate::storage::backup::MAX_DISK_ID;
 use crate::storage::record::DiskId;
 use std::collections::BTreeSet;

@@ -3,7 +3,8 @@
 use super::common::Common;
 use super::context::Cx;
 use super::member::Member;
-use crate::raft::voters::{Ailing, quorum_of};
+use crate::raft::quorum::quorum_of;
+use crate::raft::voters::Ailing;
 use crate::rules::health::{Measurements, Observation, Poll, Verdict, Writes};
 use crate::storage::journal::JournalState;
 use crate::storage::record::DiskId;

@@ -4,8 +4,7 @@
 //! also notes its own progress beside its log, which reveals a damaged end even if those peers are down. A
 //! node that finds its disk rolled back starts an [`abstention`](super::abstention).
 //!
-//! A report also says whether the voter is stalled or short of space, whether a node is slow, and which
-//! messages it handles.
+//! A report also says whether the voter is stalled or short of space, and whether a node is slow.
 
 use super::Server;
 use super::common::Common;
@@ -157,10 +156,9 @@ impl Reports {
 impl Server {
     /// Records a peer's report. Returns `None` without a replica, so that the peer retries.
     pub(crate) fn on_report(&mut self, report: ProgressReport, cx: &Cx) -> Option<ProgressResponse> {
-        let ProgressReport { disk, progress, is_abstaining, is_stalled, supply, verdict, revision } = report;
+        let ProgressReport { disk, progress, is_abstaining, is_stalled, supply, verdict, .. } = report;
         let now = cx.now();
         let member = self.phase.member_mut()?;
-        member.known.members.set_revision(cx.from(), revision);
         if let Some(exchange) = member.reports.exchanges.get_mut(&disk) {
             let until = |holds| if holds { now + 3 * INTERVAL } else { Duration::ZERO };
             exchange.abstains_until = until(is_abstaining);
@@ -290,8 +288,7 @@ impl Member {
         // Until the peer has said what it remembers, a newer report would be mistaken for an earlier one.
         let unchecked = reports.opened_with.filter(|_| exchange.confirmed.is_none());
         let progress = if unchecked.is_some() { reports.first_report } else { reports.durable };
-        let has_news =
-            is_voter && (exchange.confirmed != Some(progress) || !self.known.members.knows_revision(node));
+        let has_news = is_voter && exchange.confirmed != Some(progress);
         let has_problem = is_stalled
             || is_abstaining
             || (supply, verdict) != Default::default()
@@ -311,9 +308,7 @@ impl Member {
             let Some(exchange) = member.reports.exchanges.get_mut(&peer) else { return Ok(()) };
             exchange.was_asked = true;
             if let Ok(Some(response)) = response {
-                let ProgressResponse { progress: remembered, last, rival, reinstatements, revision } =
-                    response;
-                member.known.members.set_revision(node, revision);
+                let ProgressResponse { progress: remembered, last, rival, reinstatements, .. } = response;
                 exchange.confirmed = Some(progress);
                 exchange.last = Some(last);
                 member.on_rival_of_peer(rival, reinstatements, cx);

@@ -5,7 +5,7 @@ use crate::machine::callers::Callers;
 use crate::machine::callers::call::Call;
 use crate::machine::callers::sent::{Batch, Sendable};
 use crate::machine::envelope::{self, Envelope};
-use crate::raft::message::{Refusal, Revision};
+use crate::raft::message::Refusal;
 use crate::raft::timer::extra_time;
 use crate::server::Server;
 use crate::server::common::Common;
@@ -147,7 +147,7 @@ impl Member {
         }
         let term = self.replica.term();
         while let Some(leader) = self.leader(cx.id())
-            && let Some(calls) = self.next_calls(leader, common, cx)
+            && let Some(calls) = self.next_calls(common, cx)
         {
             let now = cx.now();
             let values = seal(&calls, common.clocks.time(cx.wall(), now, common.machine.time()));
@@ -163,17 +163,14 @@ impl Member {
     }
 
     /// Returns the calls of the next batch, or `None` if no batch is due.
-    fn next_calls(&mut self, leader: NodeId, common: &mut Common, cx: &mut Cx) -> Option<Vec<Call>> {
+    fn next_calls(&mut self, common: &mut Common, cx: &mut Cx) -> Option<Vec<Call>> {
         let callers = &common.machine.callers;
         let is_due = match callers.sendable(self.replica.term()) {
             Sendable::Nothing => false,
             Sendable::EmptyBatch => return Some(Vec::new()),
             _ if callers.is_gathering() => false,
             Sendable::Commands => !self.replica.is_leader() || self.should_replicate(cx),
-            Sendable::NextCommands => {
-                self.known.members.supports(leader, Revision::OVERLAPPING)
-                    && common.forwarding.should_start(cx)
-            }
+            Sendable::NextCommands => common.forwarding.should_start(cx),
         };
         is_due.then(|| self.admit_calls(common, cx)).filter(|calls| !calls.is_empty())
     }

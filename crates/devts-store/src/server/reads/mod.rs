@@ -18,7 +18,7 @@ use super::context::Cx;
 use super::slices::Slices;
 use crate::error::StoreError;
 use crate::raft::lateness::TICK;
-use crate::raft::message::{AttestedRead, ClientRequest, ClientResponse, Revision};
+use crate::raft::message::{AttestedRead, ClientRequest, ClientResponse};
 use crate::support::inbox::{Arrivals, Queued};
 use crate::support::overload::{Excess, Priority, report_refusals};
 use devts::__private::Overload;
@@ -171,8 +171,7 @@ impl Server {
     }
 
     fn ask_leader(&self, leader: NodeId, request: IndexRequest, cx: &Cx) {
-        let is_supported = self.phase.known().members.supports(leader, Revision::OVERLAPPING);
-        let member = self.phase.member().filter(|member| is_supported && member.may_attest(cx));
+        let member = self.phase.member().filter(|member| member.may_attest(cx));
         let attestation = member.and_then(|member| member.replica.attestation());
         let timeout = request.timeout.max(MIN_TIMEOUT);
         let node = cx.handle();

@@ -3,7 +3,7 @@
 use super::Reads;
 use super::unconfirmed::IndexRequest;
 use crate::error::StoreError;
-use crate::raft::message::{Attestation, ClientResponse, Echo, Ping, Refusal, Revision};
+use crate::raft::message::{Attestation, ClientResponse, Echo, Ping, Refusal};
 use crate::raft::replica::Replica;
 use crate::server::Server;
 use crate::server::context::Cx;
@@ -149,10 +149,7 @@ impl Member {
     fn ping_voters(&mut self, cx: &mut Cx) -> Option<u64> {
         let now = cx.now();
         let members = &self.known.members;
-        let needs_heartbeat = |disk| {
-            let echoes = |node| members.supports(node, Revision::OVERLAPPING) && !self.abstains(disk, now);
-            members.node(disk).is_some_and(|node| !echoes(node))
-        };
+        let needs_heartbeat = |disk| members.node(disk).is_some() && self.abstains(disk, now);
         if self.is_silent(now) || self.replica.other_voters().any(needs_heartbeat) {
             return None;
         }

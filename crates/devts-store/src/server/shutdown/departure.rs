@@ -4,7 +4,7 @@
 //! nodes that should take over may be missing from the view, which looks like a stop of the whole cluster.
 //! A peer therefore counts as staying until it has announced its stop or has left.
 
-use crate::raft::voters::quorum_of;
+use crate::raft::quorum::quorum_of;
 use crate::server::context::Cx;
 use crate::server::member::Member;
 use crate::storage::record::DiskId;

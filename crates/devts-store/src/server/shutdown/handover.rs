@@ -7,7 +7,8 @@
 
 use super::LATE_TURN;
 use super::departure::Departure;
-use crate::raft::voters::{VoteHandover, quorum_of};
+use crate::raft::quorum::quorum_of;
+use crate::raft::voters::VoteHandover;
 use crate::server::Server;
 use crate::server::context::{Cx, Handle};
 use crate::server::member::Member;
