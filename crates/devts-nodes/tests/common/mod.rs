@@ -7,6 +7,8 @@
 pub(crate) mod load;
 #[path = "../../../devts-store/tests/common/logs.rs"]
 pub(crate) mod logs;
+#[path = "../../../devts-store/tests/common/recovery.rs"]
+pub(crate) mod recovery;
 #[path = "../../../devts-store/tests/common/sources.rs"]
 pub(crate) mod sources;
 #[path = "../../../devts-store/tests/common/workload.rs"]

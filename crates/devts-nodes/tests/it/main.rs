@@ -63,4 +63,4 @@ mod write_traffic;
 
 use sessions_public_api::{kv, limits, session_policy};
 
-use common::{kv_nodes, logs, queues, session_requests, workload};
+use common::{kv_nodes, logs, queues, recovery, session_requests, workload};

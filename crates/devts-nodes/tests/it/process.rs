@@ -1,5 +1,6 @@
 //! Simulates a typical service: three processes that each run a `Store`, a `Kv` and a node of their own.
 
+use crate::recovery::must_recover_beside;
 use devts::sim::{Faults, Run, Shared, Sim, seeds};
 use devts::{Builder, Context, Error, Event, Node, Process, Result};
 use devts_nodes::store::{Status, Store, StoreError, StoreHandle, status};
@@ -158,6 +159,7 @@ fn processes_lose_no_acknowledged_write_under_random_faults() {
         sim.lasting(40 * SECOND);
         sim.settling(300 * SECOND);
         sim.workload(use_store);
+        must_recover_beside(sim, |chat| chat.store.clone());
         let total = total.clone();
         sim.workload(async move |run| {
             let acknowledged = use_kv_and_chat(&run).await;

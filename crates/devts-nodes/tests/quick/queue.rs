@@ -1,6 +1,7 @@
 //! Tests of the job queue in simulated clusters.
 
 use crate::queues::{Instances, drained, jobs, log_length, node, queues, scenario, three};
+use crate::recovery::must_recover;
 use crate::workload::completes_within;
 use devts::sim::{Fault, Faults, MachineId, Shared, Sim, seeds};
 use devts::{Cluster, Error, Result};
@@ -126,6 +127,7 @@ fn acknowledged_jobs_run_at_least_once_under_all_faults() {
         let ledger = checked(sim);
         sim.faults(Faults::all().clocks(true).every(4 * SECOND));
         sim.lasting(30 * SECOND);
+        must_recover(sim);
         ledgers.with(|ledgers| ledgers.push(ledger));
     });
     let acknowledged: usize = ledgers.get().iter().map(|ledger| ledger.get().acknowledged.len()).sum();

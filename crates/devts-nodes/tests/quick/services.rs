@@ -1,6 +1,7 @@
 //! Tests the handlers of a small axum application on `Services`, as its author would: on tokio with a
 //! temporary process, and in the simulator.
 
+use crate::recovery::must_recover_beside;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
@@ -10,7 +11,9 @@ use axum::routing::post;
 use devts::sim::{Run, Shared, Sim, seeds};
 use devts::{FeedItem, Node, Process, Result};
 use devts_nodes::Services;
+use devts_nodes::queue::Queues;
 use devts_nodes::sessions::SessionStore;
+use devts_nodes::store::StoreHandle;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tower_service::Service;
@@ -124,8 +127,11 @@ async fn failed_start_names_the_directory_and_can_be_retried() -> Result {
 
 // ---- in the simulator ----
 
-/// Gives the workload access to an instance's routes.
-struct Web(Router);
+/// Gives the workload access to an instance's routes and store.
+struct Web {
+    routes: Router,
+    store: StoreHandle<Queues>,
+}
 
 #[devts::node("web")]
 impl Node for Web {}
@@ -144,10 +150,12 @@ fn every_accepted_order_gets_a_receipt_under_random_faults() {
                 let services = Services::start(&process).await?;
                 let send = async move |receipt| _ = outbox.with(|sent| sent.insert(receipt));
                 services.queue::<String>("receipts").workers(2, send);
-                Ok(process.join(Web(app(&services, services.sessions().ids_from(place.runtime())))))
+                let routes = app(&services, services.sessions().ids_from(place.runtime()));
+                Ok(process.join(Web { routes, store: services.store().clone() }))
             }
         });
         sim.lasting(30 * SECOND);
+        must_recover_beside(sim, |web| web.store.clone());
         let orders = accepted.clone();
         let total = total.clone();
         sim.workload(async move |run| {
@@ -164,7 +172,7 @@ fn every_accepted_order_gets_a_receipt_under_random_faults() {
 
 /// Logs in on one instance and orders on another, as a load balancer might arrange it.
 async fn place_orders(run: &Run<Web>, accepted: &Shared<BTreeSet<String>>) {
-    let any_instance = async || run.pick()?.with(|web, _| web.0.clone()).await.ok();
+    let any_instance = async || run.pick()?.with(|web, _| web.routes.clone()).await.ok();
     for number in (0_u64..).take_while(|_| !run.is_over()) {
         run.sleep(SECOND / 2).await;
         let Some((first, second)) = any_instance().await.zip(any_instance().await) else { continue };

@@ -1,14 +1,15 @@
 //! Elections that must succeed, and elections that must not start.
 
-use crate::hosts::{SECOND, start_all, with_hosts};
+use crate::hosts::{SECOND, start_all, stop_all, with_hosts};
 use crate::leader_changes::leader;
 use crate::mixed_versions::{Order, Stock};
 use crate::placement::{own_status, start_with};
 use devts::Result;
 use devts::sim::{self, Fault, World};
 use devts_store::StoreHandle;
-use futures_util::future::{join, try_join};
+use futures_util::future::{Either, join, join_all, select, try_join, try_join_all};
 use std::ops::Range;
+use std::pin::pin;
 use std::time::Duration;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -74,6 +75,43 @@ fn handover_completes_after_its_link_was_reset_and_stalled() {
         };
         join(old.node().stop(), stall).await.0?;
         assert_eq!(new.apply(Order::Tea(1)).await?, 2);
+        Ok(())
+    });
+}
+
+/// The other voter that leaves is closer to the leader than the spares, so it has the longest log of all that
+/// can campaign. It needs the vote of the old leader, for which it is no longer a voter.
+#[test]
+fn voters_that_stop_together_under_load_and_lose_their_leader_elect_another_one() {
+    with_hosts(1, async |world, hosts| {
+        let start = async |host: &sim::Machine| start_with::<Stock>(host, "", 2, "store").await;
+        let old = try_join_all(hosts[..2].iter().map(start)).await?;
+        old[0].apply(Order::Tea(1)).await?;
+        old[0].take_leadership().await?;
+        let new = try_join_all(hosts[2..4].iter().map(start)).await?;
+        world.sleep(2 * SECOND).await;
+        let spares = [hosts[2].id(), hosts[3].id()];
+        world.apply(&Fault::slow([hosts[0].id(), hosts[1].id()], spares, 20 * MILLISECOND))?;
+
+        let write = async |number| {
+            world.sleep(number * 5 * MILLISECOND).await;
+            old[0].put("load", "").await
+        };
+        let stops = join(join_all((0..400).map(write)), stop_all(&old));
+        let final_configuration = async {
+            while own_status(&old[0]).await.votes {
+                world.sleep(MILLISECOND).await;
+            }
+            world.sleep(8 * MILLISECOND).await; // it is durable, and on its way to the spares
+        };
+        let mut stops = pin!(stops);
+        assert!(matches!(select(&mut stops, pin!(final_configuration)).await, Either::Right(_)));
+        world.apply(&Fault::reset(hosts[0].id(), spares))?;
+        hosts[..2].iter().try_for_each(|host| world.apply(&Fault::kill(host.id())))?;
+
+        let restarted = [hosts[0].start(), hosts[1].start()];
+        let _old = try_join_all(restarted.iter().map(start)).await?;
+        assert_eq!(new[0].within(30 * SECOND).apply(Order::Tea(1)).await?, 2);
         Ok(())
     });
 }

@@ -9,6 +9,9 @@ use std::time::Duration;
 
 #[path = "../../../../examples/bank/machine.rs"]
 mod machine;
+#[path = "../../../devts-store/tests/common/recovery.rs"]
+#[expect(dead_code, reason = "the other functions are for the tests of the store")]
+mod recovery;
 
 use machine::{Bank, Order};
 
@@ -38,6 +41,7 @@ fn a_simulated_bank_is_linearizable() {
         sim.cold_start();
         sim.faults(Faults::all());
         (0..3).for_each(|_| sim.workload(customer));
+        recovery::must_recover(sim);
         sim.always("the bank is linearizable", move || check.verdict());
     });
 }

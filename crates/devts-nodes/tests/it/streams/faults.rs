@@ -1,6 +1,7 @@
 //! Clients append and resume on random instances, under the simulator's random faults.
 
 use super::instances::{SECOND, Web, start};
+use crate::recovery::must_recover_beside;
 use devts::sim::{Run, Shared, Sim, seeds};
 use devts_nodes::streams::{Cursor, Entry, Retention, StreamItem, Streams};
 use futures_util::future::{Either, select};
@@ -102,6 +103,8 @@ fn resume_under_faults(retention: Retention) -> (usize, usize) {
         records.with(|records| records.push(record.clone()));
         sim.processes(3, move |process, _| start(process, retention));
         sim.lasting(30 * SECOND);
+        must_recover_beside(sim, |web| web.streams.store().clone());
+        must_recover_beside(sim, |web| web.services.store().clone());
         let shared = record.clone();
         sim.workload(async move |run| {
             (0..CLIENTS)

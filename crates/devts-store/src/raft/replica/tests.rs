@@ -4,7 +4,7 @@ use super::{Packets, Replica};
 use crate::raft::message::{Attestation, Body, Packet};
 use crate::storage::map::{Map, Precondition, Write};
 use crate::storage::proposal::Proposal;
-use crate::storage::record::{Configuration, Entry, Position};
+use crate::storage::record::{Configuration, DurableState, Entry, Position};
 use bytes::Bytes;
 
 fn write(value: Option<Bytes>) -> Proposal {
@@ -342,4 +342,34 @@ fn voters_are_stable_during_a_change_of_learners_only() {
 
     assert!(leader.propose_config(&Configuration { new_voters: [1].into(), ..leader.voters() }));
     assert!(!leader.are_voters_stable());
+}
+
+/// Restarts a leader of term 3 that has removed itself, after it had inherited the joint configuration.
+fn removed_leader() -> Replica {
+    let voters = Configuration { voters: [1, 2, 3].into(), ..Configuration::default() };
+    let joint = Configuration { new_voters: [4].into(), ..voters.clone() };
+    let last = Configuration { voters: [4].into(), ..Configuration::default() };
+    let entries = vec![
+        Entry::Term(1),
+        Entry::Configuration(joint),
+        Entry::Term(3),
+        Entry::Proposal(write(None)),
+        Entry::Configuration(last),
+    ];
+    let saved =
+        DurableState { founders: [1, 2, 3].into(), term: 3, voters, entries, ..DurableState::default() };
+    Replica::restart(1, saved.into(), 0)
+}
+
+/// The log of term 2 is more recent than the joint configuration, and yet does not have it.
+#[test]
+fn removed_leader_votes_for_exactly_the_candidates_that_have_its_committed_entries() {
+    for (term, index, is_granted) in [(1, 2, false), (2, 2, false), (3, 3, true), (3, 4, true)] {
+        let mut removed = removed_leader();
+        let body = Body::RequestVote { last: Position { term, index } };
+        removed.receive(Packet { store_id: removed.store_id(), from: 2, term: 70, body }).unwrap();
+        let is_vote =
+            |(_, packet): &(_, Packet)| matches!(packet.body, Body::RequestVoteResponse { granted: true });
+        assert_eq!(removed.persist().iter().any(is_vote), is_granted, "a log up to {term}/{index}");
+    }
 }

@@ -9,6 +9,7 @@ mod stuck;
 
 use crate::disk_machine::directory;
 use crate::disk_machine::ledger::{Hook, Ledger, POISON};
+use crate::recovery::write_and_read;
 use bytes::Bytes;
 use devts::errors::StopError;
 use devts::sim::{self, Shared};
@@ -149,6 +150,11 @@ impl Instance {
 
     async fn add(&self, entry: impl Into<Bytes>) -> std::result::Result<(), StoreError> {
         with_store!(self, store => store.apply(entry.into()).await.map(drop))
+    }
+
+    /// See [`write_and_read`].
+    async fn write_and_read(&self, index: usize) -> Result {
+        with_store!(self, store => write_and_read(store.clone(), index).await)
     }
 
     /// Reads all entries linearizably.

@@ -6,6 +6,7 @@ use crate::disk_machine::ledger::POISON;
 use crate::disk_machine::wipe;
 use crate::from_seeds::from_seeds;
 use crate::hosts::{SECOND, with_hosts};
+use crate::recovery::{not_running, wait_until_each};
 use bytes::Bytes;
 use devts::Result;
 use devts::sim::host::Rng;
@@ -150,6 +151,14 @@ impl Site<'_> {
         }
     }
 
+    async fn must_recover(&self) -> Result {
+        let probe = async |index| {
+            let instance = self.instance(index).ok_or_else(not_running)?;
+            self.within(15, instance.write_and_read(index)).await.ok_or_else(not_running)?
+        };
+        wait_until_each(self.world, HOSTS, probe).await
+    }
+
     async fn check(&self) {
         let acknowledged = self.acknowledged.borrow().clone();
         for index in 0..HOSTS {
@@ -186,6 +195,7 @@ fn planted_bugs_cost_only_the_failing_command_and_stop_only_the_replica_that_dif
                 let scenario = async {
                     site.plant_difference(&mut rng).await;
                     site.plant_failing_command(&mut rng).await;
+                    site.must_recover().await.unwrap();
                     site.check().await;
                 };
                 select(pin!(scenario), select(supervisors, pin!(writer))).await;

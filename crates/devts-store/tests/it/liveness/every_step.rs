@@ -18,9 +18,10 @@ use devts_nodes::backup::Backups;
 use devts_store::internal::attempt;
 use devts_store::{Store, StoreHandle};
 use futures_util::FutureExt;
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
+use std::future::pending;
+use std::ops::{Range, RangeInclusive};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
@@ -28,6 +29,9 @@ use std::time::Duration;
 const SAMPLE: usize = 12;
 /// The bytes per second at which a simulated fsync takes a millisecond.
 const DISK_SPEED: u64 = 4096 * 1000;
+/// The latency to the spares in a [`Operation::JointHandover`], and enough writes for its duration.
+const FAR: Duration = Duration::from_millis(20);
+const WRITES: u32 = 300;
 /// The command that precedes the operation, and one that a restore undoes.
 const KEPT: (u64, u64) = (1, 1);
 const UNDONE: (u64, u64) = (2, 1);
@@ -39,6 +43,9 @@ enum Operation {
     FirstStart,
     /// The leader stops gracefully.
     Handover,
+    /// This many voters stop together, including the leader. The leader takes writes meanwhile, and the spares
+    /// are further away than the voters, so the logs differ.
+    JointHandover(usize),
     Move,
     Restore,
 }
@@ -47,10 +54,21 @@ enum Operation {
 enum Interruption {
     Kill,
     PowerLoss,
+    /// A power loss that also destroys what the node has just sent.
+    LossInTransit,
     /// The links stall, and resume before the node is removed from the view.
     Stall,
     Partition,
 }
+
+/// Their number is prime, so a stride that is no multiple of it samples them all.
+const INTERRUPTIONS: [Interruption; 5] = [
+    Interruption::Kill,
+    Interruption::PowerLoss,
+    Interruption::LossInTransit,
+    Interruption::Stall,
+    Interruption::Partition,
+];
 
 #[derive(Clone, Copy, Debug)]
 struct Case {
@@ -67,6 +85,11 @@ impl Case {
         let (fault, seconds) = match self.interruption {
             Interruption::Kill => (Fault::kill(node), 1),
             Interruption::PowerLoss => (Fault::power_off(node), 4),
+            Interruption::LossInTransit => {
+                let mut others = (0..cluster.len()).map(MachineId).filter(|other| *other != node);
+                others.try_for_each(|other| cluster.apply(&Fault::reset(node, other)))?;
+                (Fault::power_off(node), 4)
+            }
             Interruption::Stall if cluster.len() > 1 => (Fault::isolate(node, cluster.len()), 3),
             Interruption::Partition if cluster.len() > 1 => (Fault::isolate(node, cluster.len()), 30),
             Interruption::Stall | Interruption::Partition => return Ok(()),
@@ -124,9 +147,22 @@ async fn reset_unrestored_nodes(cluster: &Cluster) -> Result {
     Ok(())
 }
 
+/// Stops the first nodes together, while the leader takes a write every few milliseconds.
+async fn stop_under_load(cluster: &Cluster, stopping: usize) {
+    let leader = store(cluster, 0);
+    let write = async |number| {
+        cluster.world().sleep(number * FAR / 4).await;
+        _ = leader.put("load", "").await;
+    };
+    let load = join_all((0..WRITES).map(write)).then(|_| pending());
+    let stops = (0..stopping).map(|index| store(cluster, index)).map(async |store| store.node().stop().await);
+    attempt::first(join_all(stops).map(drop), load).await;
+}
+
 /// Performs the operation, as an operator would who repeats it only if it has failed.
 async fn perform(
     operation: Operation,
+    shape: Shape,
     cluster: &Cluster,
     fault: impl Future<Output = Result>,
 ) -> Result<RangeInclusive<Duration>> {
@@ -141,6 +177,17 @@ async fn perform(
             cluster.apply(&Fault::kill(MachineId(0)))?;
             cluster.start(0)?;
             period
+        }
+        Operation::JointHandover(stopping) => {
+            let ids = |nodes: Range<usize>| Vec::from_iter(nodes.map(MachineId));
+            cluster.apply(&Fault::slow(ids(0..shape.voters), ids(shape.voters..shape.nodes()), FAR))?;
+            let (_, period) = interrupt(world, stop_under_load(cluster, stopping), fault).await?;
+            for index in 0..stopping {
+                cluster.apply(&Fault::kill(MachineId(index)))?;
+                cluster.start(index)?;
+            }
+            // The leader waits this long for further stops, before it moves a vote.
+            *period.start() + SECOND / 2..=*period.end()
         }
         Operation::Move => interrupt(world, store(cluster, 1).take_leadership(), fault).await?.1,
         Operation::Restore => {
@@ -186,7 +233,7 @@ fn run(operation: Operation, shape: Shape, case: Option<Case>) -> BTreeSet<(Dura
             let Some(case) = case else { return Ok(()) };
             case.inject(&cluster).await
         };
-        let period = perform(operation, &cluster, fault).await?;
+        let period = perform(operation, shape, &cluster, fault).await?;
         wait_until_all_work(&cluster).await?;
         for index in 0..cluster.len() {
             let trail = store(&cluster, index).read(|trail| Vec::from_iter(trail.0.clone())).await?;
@@ -212,17 +259,16 @@ fn run(operation: Operation, shape: Shape, case: Option<Case>) -> BTreeSet<(Dura
 
 #[expect(clippy::disallowed_methods, reason = "the variable configures a test, not a node")]
 fn check(operation: Operation, shapes: &[Shape]) {
-    use Interruption::{Kill, Partition, PowerLoss, Stall};
     let sample = std::env::var("DEVTS_SIM_RUNS").map_or(SAMPLE, |runs| runs.parse().unwrap());
     let mut failed = Vec::new();
     for shape in shapes {
-        let cases = run(operation, *shape, None).into_iter().flat_map(|(at, node)| {
-            [Kill, PowerLoss, Stall, Partition].map(|interruption| Case { at, node, interruption })
-        });
+        let cases = run(operation, *shape, None)
+            .into_iter()
+            .flat_map(|(at, node)| INTERRUPTIONS.map(|interruption| Case { at, node, interruption }));
         let cases = Vec::from_iter(cases);
         assert!(cases.len() > SAMPLE, "too little coverage: {shape:?} has only {} cases", cases.len());
-        // An odd stride alternates between the interruptions.
-        let stride = (cases.len() / sample) | 1;
+        let alternates = |stride: &usize| !stride.is_multiple_of(INTERRUPTIONS.len());
+        let stride = (cases.len() / sample..).find(alternates).unwrap();
         eprintln!("{operation:?} of {shape:?}: {} of {} cases", cases.len().div_ceil(stride), cases.len());
         let fails =
             |case: &Case| catch_unwind(AssertUnwindSafe(|| run(operation, *shape, Some(*case)))).is_err();
@@ -247,6 +293,13 @@ fn first_start_survives_an_interruption_at_any_step() {
 #[ignore = "slow"]
 fn handover_survives_an_interruption_at_any_step() {
     check(Operation::Handover, &[with_spare(1), with_spare(2), with_spare(3)]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn joint_handover_under_load_survives_an_interruption_at_any_step() {
+    check(Operation::JointHandover(2), &[Shape { spares: 2, ..Shape::voters(2) }]);
+    check(Operation::JointHandover(3), &[Shape { spares: 3, ..Shape::voters(3) }]);
 }
 
 #[test]

@@ -7,6 +7,8 @@ use crate::trail::{Trail, pipeline};
 use devts::Result;
 use devts::sim::{Faults, Run, Shared, Sim, seeds};
 use devts_store::{Check, Store, StoreHandle};
+use futures_util::future::join_all;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Twice as many nodes as voters could found two stores during a partition, which only an operator can
@@ -18,16 +20,24 @@ pub(crate) fn draw_shape(sim: &mut Sim<Store<Trail>>) -> Shape {
     Shape { voters, spares: below(max_spares + 1), non_voters: below(2), bootstrapper }
 }
 
+/// Stops a node gracefully, often together with others, and restarts them.
+async fn restart_with_others(run: &Run<Store<Trail>>, index: usize) {
+    let restart = async |index| {
+        let Some(node) = run.node(index) else { return };
+        _ = node.stop().await; // a fault may cost the quorum meanwhile
+        run.kill(index);
+        run.start(index);
+    };
+    let others = (0..run.below(3)).map(|_| run.below(run.len() as u64) as usize);
+    join_all(BTreeSet::from_iter(others.chain([index])).into_iter().map(restart)).await;
+}
+
 /// Restarts nodes gracefully and moves the leadership, at random.
 pub(crate) async fn operate(run: Run<Store<Trail>>) -> Result {
     while !run.is_over() {
         let index = run.below(run.len() as u64) as usize;
         match run.node(index).map(StoreHandle::from) {
-            Some(store) if run.below(3) == 0 => {
-                _ = store.node().stop().await; // a fault may cost the quorum meanwhile
-                run.kill(index);
-                run.start(index);
-            }
+            Some(_) if run.below(3) == 0 => restart_with_others(&run, index).await,
             Some(store) => _ = store.within(3 * SECOND).take_leadership().await,
             None => {}
         }
