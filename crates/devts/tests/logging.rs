@@ -593,3 +593,52 @@ fn missing_handler_warning_is_limited_to_direct_sends_and_related_events() {
         })
     });
 }
+
+/// Counts the warnings of a node that contain `text`.
+fn warnings_of(node: &Cluster, text: &str) -> usize {
+    let prefix = info("devts::node", node).replace("INFO", "WARN");
+    LINES.lock().unwrap().iter().filter(|line| line.starts_with(&prefix) && line.contains(text)).count()
+}
+
+#[test]
+fn node_warns_if_it_starts_from_nothing_although_bootstrap_is_forbidden() {
+    capture_log();
+    let world = devts_sim::World::new(71);
+    let start = async |host: &str, directory: &str, may_bootstrap: bool| {
+        let runtime: common::ArcRuntime = Arc::new(world.machine(host));
+        let node = ledger(&runtime, "n1:4000").bind(4000).data(directory).bootstrap(may_bootstrap);
+        let node = node.await.unwrap();
+        world.sleep(Duration::from_secs(1)).await;
+        (warnings_of(&node, "starting with an empty state"), node)
+    };
+    let outcome = world.block_on(async {
+        let (warnings, first) = start("n1", "kept", true).await;
+        assert_eq!(warnings, 0, "this may be the first start");
+        first.stop().await.unwrap();
+        let (warnings, restarted) = start("n1", "kept", false).await;
+        assert_eq!(warnings, 0, "the node has its directory, although there has been no event");
+        let (warnings, joiner) = start("n2", "new", false).await;
+        assert_eq!(warnings, 0, "the node has the state of its peer");
+        common::stop([joiner, restarted]).await;
+        assert_eq!(start("n1", "lost", false).await.0, 1);
+    });
+    outcome.unwrap();
+}
+
+#[test]
+#[ignore = "slow"]
+fn node_warns_if_it_has_too_many_replicas_to_query_them_for_their_latest_events() {
+    capture_log();
+    let world = devts_sim::World::new(72);
+    let outcome = world.block_on(async {
+        let mut nodes = Vec::new();
+        for number in 1..=66 {
+            let runtime: common::ArcRuntime = Arc::new(world.machine(&format!("n{number}")));
+            nodes.push(ledger(&runtime, "n1:4000").bind(4000).data("ledger").await.unwrap());
+            world.sleep(Duration::from_millis(100)).await;
+        }
+        let warnings = |index: usize| warnings_of(&nodes[index], "starting without the latest events");
+        assert_eq!([warnings(64), warnings(65)], [0, 1]);
+    });
+    outcome.unwrap();
+}

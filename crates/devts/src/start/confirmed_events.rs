@@ -25,34 +25,46 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_m
 /// connect to thousands of members.
 const MAX_QUERIES: usize = 64;
 
+const DELAYED: &str = "they do not respond or their events are delayed";
+const TOO_MANY: &str = "there are too many to query them";
+
 /// Waits for at most `donor_timeout`, and then lets `pick_node` choose this node.
 pub(super) async fn wait(core: &Arc<Core>) {
     let cluster = Cluster { core: core.clone() };
     let timeout = core.config.donor_timeout;
-    let is_complete = within(&*core.runtime, timeout, pin!(handle_confirmed_events(&cluster))).await;
-    if is_complete != Some(true) && !core.is_stopping() {
-        let text = "starting without the latest events of some members, because they do not respond or \
-                    their events are delayed: reads on this node may be stale until those events arrive";
+    let outcome = within(&*core.runtime, timeout, pin!(handle_confirmed_events(&cluster))).await;
+    if let Err(reason) = outcome.unwrap_or(Err(DELAYED))
+        && !core.is_stopping()
+    {
+        let text = format!(
+            "starting without the latest events of some members, because {reason}: reads on this node may be \
+             stale until those events arrive"
+        );
         core.log_line(Level::Warn, "devts::node", text);
     }
     core.command(Command::SetAvailable(true));
 }
 
-/// Returns whether all of those events have been handled.
-async fn handle_confirmed_events(cluster: &Cluster) -> bool {
+/// Fails with the reason if some of those events may not have been handled.
+async fn handle_confirmed_events(cluster: &Cluster) -> Result<(), &'static str> {
     let view = cluster.view();
     let is_replica = |member: &&Member| member.kind == cluster.kind() && member.id != cluster.id();
     let mut emitters: Vec<Life> = view.iter().filter(is_replica).map(Member::life).collect();
     let Some(me) = view.member(cluster.id()).map(Member::life).filter(|_| !emitters.is_empty()) else {
-        return true;
+        return Ok(());
     };
-    if emitters.len() > MAX_QUERIES {
+    let are_too_many = emitters.len() > MAX_QUERIES;
+    if are_too_many {
         emitters.clear();
     }
     let positions = join_all(emitters.into_iter().map(|emitter| last_event(cluster, me, emitter))).await;
     let (done, is_complete) = oneshot();
     cluster.core.command(Command::AwaitEvents { target: positions.into_iter().flatten().collect(), done });
-    is_complete.await == Some(true)
+    match is_complete.await {
+        Some(true) if are_too_many => Err(TOO_MANY),
+        Some(true) => Ok(()),
+        _ => Err(DELAYED),
+    }
 }
 
 /// Returns the last event that `emitter` may have confirmed without waiting for `me`.
