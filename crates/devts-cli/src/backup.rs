@@ -28,6 +28,10 @@ pub(crate) struct Backup {
     /// Read each store from its most recent running replica. This needs no quorum, but may miss writes
     #[arg(long)]
     stale: bool,
+    /// Exit with 7 if the file may be missing data: a state is INCOMPLETE, or the nodes of a kind do not respond
+    /// or have all stopped. The file is written anyway
+    #[arg(long)]
+    strict: bool,
 }
 
 impl Backup {
@@ -56,6 +60,7 @@ impl Backup {
         }
         let backup = taken.map_err(|error| self.cannot_take(error))?;
         let contents = backup.to_string();
+        let missing = backup.kinds_with_missing_data().to_vec();
         let path = self.file.clone();
         let written = unblock_disk(guest, move || match (atomic, spool) {
             (Some(atomic), _) => atomic.commit(),
@@ -65,6 +70,12 @@ impl Backup {
         written.await.map_err(|error| self.cannot_write(error))?;
         // The backup itself may have gone to stdout.
         contents.lines().for_each(note);
+        if self.strict && !missing.is_empty() {
+            let kinds = missing.join("`, `");
+            return Err(Failure::degraded(format!(
+                "the backup is written, but may be missing data of `{kinds}`"
+            )));
+        }
         Ok(())
     }
 

@@ -7,10 +7,12 @@ use crate::files;
 use crate::output::{json, line, note};
 use devts_nodes::backup::{Backup, RestoredMap};
 use devts_nodes::store::Store;
+use futures_util::future::{Either, select};
 use serde_json::json;
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 
 /// The size of the pieces in which a pipe is buffered.
 const PIECE: u64 = 1 << 20;
@@ -18,10 +20,14 @@ const PIECE: u64 = 1 << 20;
 const COPY_WARNING: &str = "if this is a copy of a store that still runs, give it its own cluster name or key. \
     Otherwise one wrong seed address lets the copy supersede the original";
 
+const NEWER_KEYS: &str =
+    "in the maps, keys that were created after the backup stay. Delete them if they are part of the damage";
+
 /// Restore a file of `devts backup` into a running cluster
 ///
 /// Start all instances first. They need not be ready. The command restores every node kind in the file, or
-/// only the kind given with `--via`, and returns once each store has a leader.
+/// only the kind given with `--via`, and returns once each store has a leader. It checks all kinds before it
+/// changes any, and if it stops after that, it prints which ones are left.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Restore {
     #[command(flatten)]
@@ -84,11 +90,21 @@ impl Restore {
             Input::Memory(content) => Backup::from_bytes(content),
         };
         let backup = &checked.map_err(|error| self.cannot_read(error))?;
-        let restored =
-            if self.replace { backups.replace(backup).await } else { backups.restore(backup).await };
-        let restored = restored.map_err(|error| explain(error).context("cannot restore the backup"))?;
+        let restore = async {
+            if self.replace { backups.replace(backup).await } else { backups.restore(backup).await }
+        };
+        // A signal drops the restore instead of terminating the process, so that it reports what is left.
+        let restored = match select(pin!(devts::ctrl_c()), pin!(restore)).await {
+            Either::Left(_) => Err(Failure::other("interrupted before the restore was complete")),
+            Either::Right((restored, _)) => {
+                restored.map_err(|error| explain(error).context("cannot restore the backup"))
+            }
+        }?;
         for omitted in backup.omitted() {
             note(format!("the backup omits {}: {}", omitted.kind, omitted.reason));
+        }
+        if self.replace && !restored.maps.is_empty() {
+            note(NEWER_KEYS);
         }
         if restored.kinds.iter().any(|kind| Store::is_kind(kind)) {
             note(COPY_WARNING);

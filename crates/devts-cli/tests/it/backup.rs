@@ -1,8 +1,9 @@
-//! Tests how `devts backup` writes its output file, and how a backup passes through pipes.
+//! Tests how `devts backup` writes its output file, its exit code, and how a backup passes through pipes.
 
-use crate::cluster::{command, failure, text};
+use crate::cluster::{Member, Quiet, command, failure, text};
 use crate::stores::store_node;
 use devts_harness::Child;
+use devts_nodes::backup::Backup;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::process::Stdio;
@@ -71,4 +72,53 @@ fn backup_is_piped_into_a_restore_with_or_without_a_temporary_directory() {
     old.kill();
     new.kill();
     fs::remove_dir_all(root).unwrap();
+}
+
+/// A node with a state.
+struct Counter(u64);
+
+#[devts::node("counter")]
+impl devts::Node for Counter {
+    #[snapshot]
+    fn snapshot(&self) -> u64 {
+        self.0
+    }
+
+    #[restore]
+    fn restore(&mut self, count: u64) {
+        self.0 = count;
+    }
+}
+
+#[test]
+fn strict_backup_keeps_its_file_and_exits_with_7_if_data_may_be_missing() {
+    for is_killed in [true, false] {
+        let root = std::env::temp_dir().join(format!("devts-cli-backup-strict-{}", std::process::id()));
+        let store = store_node(&root, 1, None);
+        let stateless = Member::run(2, Some(store.address()), Quiet);
+        let counter = Member::of(devts::join(store.address(), Counter(0)).data(root.join("counter")));
+        store.wait_for(3);
+        store.wait_until_ready();
+        let file = root.join("backup").display().to_string();
+        let parts = || Backup::from_bytes(fs::read(&file).unwrap()).unwrap().parts().len();
+        let backup = ["backup", &store.port(), &file];
+        let strict = [&backup[..], &["--strict"]].concat();
+        text(&strict);
+        assert_eq!(parts(), 2);
+
+        if !is_killed {
+            counter.block_on(counter.node.stop()).unwrap();
+        }
+        counter.kill();
+        store.wait_for(2);
+        let (code, notes) = failure(&strict);
+        assert_eq!((code, parts()), (7, 1), "{notes}");
+        assert!(notes.lines().last().unwrap().contains("`counter`"), "{notes}");
+        assert_eq!(notes.contains("NOT BACKED UP"), is_killed, "{notes}");
+        text(&backup);
+        text(&[&strict[..], &["--via", "raft-store"]].concat());
+        stateless.kill();
+        store.kill();
+        fs::remove_dir_all(root).unwrap();
+    }
 }

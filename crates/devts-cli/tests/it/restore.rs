@@ -106,7 +106,9 @@ fn services_are_restored_on_three_new_instances() {
     assert_eq!((code, error.contains("`--replace`")), (1, true), "{error}");
     assert!(text(&[&restore[..], &["--replace"]].concat()).contains("restored raft-store/queues"));
     new.iter().for_each(Instance::assert_filled);
-    assert!(notes(&[&restore[..], &["--replace"]].concat()).contains("its own cluster name or key"));
+    let notes = notes(&[&restore[..], &["--replace"]].concat());
+    assert!(notes.contains("its own cluster name or key"), "{notes}");
+    assert!(notes.contains("keys that were created after the backup stay"), "{notes}");
 
     std::fs::write(file, "something else").unwrap();
     assert!(failure(&restore).1.contains("not a complete backup"));

@@ -134,7 +134,8 @@ impl Backups {
     }
 
     /// Calls `report` every few seconds during a long transfer, check or install, with a line for an operator
-    /// such as `uploading raft-store/sql: 512.0 MiB of about 4800.0 MiB`. The callback must not block.
+    /// such as `uploading raft-store/sql: 512.0 MiB of about 4800.0 MiB`. It also gets warnings, such as what
+    /// is left of an incomplete restore. The callback must not block.
     #[must_use]
     pub fn on_progress(mut self, report: impl Fn(&str) + Send + Sync + 'static) -> Backups {
         self.progress = Some(Callback(Arc::new(report)));

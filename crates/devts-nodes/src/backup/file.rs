@@ -20,6 +20,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Clone)]
 pub struct Backup {
     pub(super) archive: Archive,
+    /// See [`Backup::kinds_with_missing_data`].
+    pub(super) missing: Vec<String>,
 }
 
 // A backup only reads its file, so a panic cannot leave it inconsistent.
@@ -74,7 +76,7 @@ impl Backups {
             let mut opened = pin!(self.with_file(move || Archive::from_file(file, count)));
             loop {
                 match self.cluster.with_timeout(INTERVAL, &mut opened).await {
-                    Ok(archive) => return Ok(Backup { archive: archive? }),
+                    Ok(archive) => return Ok(Backup::read(archive?)),
                     Err(_) => progress.report(checked.load(Ordering::Relaxed), Some(len)),
                 }
             }
@@ -83,13 +85,17 @@ impl Backups {
 }
 
 impl Backup {
+    fn read(archive: Archive) -> Backup {
+        Backup { archive, missing: Vec::new() }
+    }
+
     /// Checks the contents of a backup file, which any release may have written.
     ///
     /// # Errors
     ///
     /// Returns [`BackupError::Damaged`] if the file is incomplete or is not a backup.
     pub fn from_bytes(file: impl Into<Bytes>) -> Result<Backup, BackupError> {
-        Ok(Backup { archive: Archive::from_bytes(file.into()).map_err(|_| BackupError::Damaged)? })
+        Ok(Backup::read(Archive::from_bytes(file.into()).map_err(|_| BackupError::Damaged)?))
     }
 
     /// Returns the contents of the backup file.
@@ -111,6 +117,13 @@ impl Backup {
     /// Returns the node kinds that may have had data, but are not included, and those whose state has gaps.
     pub fn omitted(&self) -> Vec<Omitted> {
         self.archive.omitted.iter().cloned().map(|(kind, reason)| Omitted { kind, reason }).collect()
+    }
+
+    /// Returns the omitted kinds that were selected and may have data, for `devts backup --strict`. A file
+    /// has the reasons only as text, so this is empty unless the backup has just been taken.
+    #[doc(hidden)]
+    pub fn kinds_with_missing_data(&self) -> &[String] {
+        &self.missing
     }
 }
 

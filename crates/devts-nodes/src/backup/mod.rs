@@ -39,10 +39,10 @@
 //! - **A backup** pins a snapshot on one node, which releases it after 30 s without a request. A node serves
 //!   four backups at a time, and a fifth aborts the oldest.
 //! - **A restore or a recovery** first copies the backup into the store's directory on every node that has a
-//!   replica. If the file does not fit on one of these disks, that store stays as it is. Your nodes, the maps
-//!   and earlier stores have already been restored by then. A `DiskMachine` needs further space to install
-//!   its copy. If a node stops because its disk is full, free some space and restart it. Each node deletes
-//!   its copy once it has caught up.
+//!   replica. A restore copies all stores before it changes any part, and changes nothing if they do not fit on
+//!   one of these disks. A `DiskMachine` needs further space to install its copy. If a node stops because its
+//!   disk is full, free some space and restart it. Each node deletes its copy once it has caught up, or 30 s
+//!   after a restore has failed.
 //! - **On new machines,** set `DEVTS_BOOTSTRAP=never`. No node then has a replica, so only one gets a copy.
 //! - **A pipe,** such as `/dev/stdout`, is buffered in a file in `TMPDIR`, or in memory if that is full or
 //!   not writable.
@@ -84,6 +84,9 @@
 //! - **`NOT BACKED UP`:** no node of a kind responds, so it is unknown whether they have data. With
 //!   `--via KIND` this is an error.
 //!
+//! With `--strict`, the command keeps the file, and exits with the code 7 after either warning. It also does
+//! so if it omits a kind whose nodes have all stopped.
+//!
 //! # Restoring your own nodes
 //!
 //! Without `--replace`, a restore overwrites only a state that has no data. A state has no data if it is
@@ -108,18 +111,21 @@
 mod client;
 mod error;
 mod file;
+mod outstanding;
 mod progress;
 mod recover;
 mod reinstate;
 mod replace;
 mod replicas;
 mod restore;
+mod restore_map;
 mod restore_state;
 mod survey;
 mod take;
 mod take_state;
 mod trial;
 mod upload;
+mod wait;
 
 pub use client::Backups;
 pub use error::BackupError;

@@ -180,7 +180,10 @@ impl Backups {
                 true => Condition::EndsAt(survey.last),
                 false => Condition::NoData,
             };
-            self.replace_store(&plan.kind, &plan.nodes, Source::Node(plan.source.member.id), condition).await
+            let source = Source::Node(plan.source.member.id);
+            let replacement = self.start_replacement(&plan.kind, &plan.nodes, source, condition).await?;
+            replacement.check(&mut Vec::new()).await?;
+            replacement.complete().await
         })
     }
 }

@@ -6,32 +6,27 @@
 
 use super::client::{Backups, POLL};
 use super::error::BackupError;
-use super::progress::Progress;
 use super::survey::SurveyedNode;
 use super::trial;
-use super::upload::Source;
+use super::upload::{Source, Uploaded};
+use super::wait::{CHECK_TIMEOUT, Wait};
 use devts::errors::RequestError;
 use devts::{Event, NodeId};
 use devts_store::internal::resume::{is_outage, through_outage};
-use devts_store::internal::stall::StallWatch;
 use devts_store::internal::{CheckUpload, Condition, Replace, Survey, SurveyRequest};
 use futures_util::future::try_join_all;
-use std::collections::{BTreeMap, BTreeSet};
-use std::pin::pin;
-use std::time::Duration;
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
-/// How long a step may show no progress, on top of the request timeout.
-const STEP_TIMEOUT: Duration = Duration::from_secs(60);
-/// The limit for decoding an upload. The writes of a running store also count as its progress.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(3600);
-/// The interval at which the nodes that wait for their replacement are reminded to keep their upload.
-const KEEP_ALIVE: Duration = Duration::from_secs(5);
-
-/// Takes the nodes of one store through their replacement.
-struct Coordinator<'a> {
+/// The replacement of one store, whose nodes have received the backup. The store keeps its data until
+/// [`complete`](Replacement::complete) is called.
+pub(super) struct Replacement<'a> {
     client: &'a Backups,
     kind: &'a str,
     source: Source<'a>,
+    /// In the order of their replacement.
+    targets: Vec<Target>,
+    pub(super) uploaded: Uploaded<'a>,
     /// See [`Replace::abandoned`].
     abandoned: BTreeSet<Founders>,
     /// The stores without a quorum. If one regains it, the replacement fails instead of overwriting it.
@@ -40,86 +35,108 @@ struct Coordinator<'a> {
     new_disks: BTreeSet<u64>,
 }
 
+/// A node that gives up its replica, provided that the condition still holds.
+struct Target {
+    node: SurveyedNode,
+    condition: Condition,
+}
+
 /// The disks that have founded a store, which identify it.
 type Founders = BTreeSet<u64>;
 
 impl Backups {
-    /// Replaces a store with the data of `source`, and waits until the new store has a leader.
-    pub(super) async fn replace_store(
-        &self,
-        kind: &str,
+    /// Uploads the data of `source` to those nodes of a store that need it.
+    pub(super) async fn start_replacement<'a>(
+        &'a self,
+        kind: &'a str,
         nodes: &[SurveyedNode],
-        source: Source<'_>,
+        source: Source<'a>,
         condition: impl Fn(&Survey) -> Condition,
-    ) -> Result<(), BackupError> {
+    ) -> Result<Replacement<'a>, BackupError> {
         // Only a store without a quorum stands still, so only its log can be required to end at a position.
         let is_lost = |node: &&SurveyedNode| matches!(condition(&node.survey), Condition::EndsAt(_));
         let (lost, running): (Vec<_>, Vec<_>) = nodes.iter().partition(is_lost);
         let founders =
             |nodes: Vec<&SurveyedNode>| nodes.iter().map(|node| node.survey.founders.clone()).collect();
-        let mut coordinator = Coordinator {
+        let targets = select_targets(nodes, &condition);
+        Ok(Replacement {
             client: self,
             kind,
             source,
+            uploaded: self.upload(kind, source, ids(&targets)).await?,
+            targets,
             abandoned: founders(running),
             lost: founders(lost),
             new_disks: BTreeSet::new(),
-        };
-        // A blank node joins the new store by itself.
-        let is_blank = |node: &&SurveyedNode| node.survey.founders.is_empty() && node.survey.backup.is_none();
-        let mut targets: Vec<&SurveyedNode> = nodes.iter().filter(|node| !is_blank(node)).collect();
-        // The founder needs the backup, and a non-voter cannot be the founder.
-        if targets.iter().all(|node| node.survey.never_votes) {
-            targets.extend(nodes.iter().find(|node| !node.survey.never_votes));
-        }
-        // Replace the nodes that hold only an earlier backup first, because the store bootstraps as soon as
-        // the last replica is gone.
-        targets.sort_by_key(|node| !node.survey.founders.is_empty());
-        let len = self.upload(kind, source, &targets).await?;
-        coordinator.check_all(&targets, len, &condition).await?;
-        coordinator.replace_all(&targets, len, condition).await?;
-        coordinator.wait_for_leader().await
+        })
     }
 }
 
-impl<'a> Coordinator<'a> {
-    /// Fails unless all nodes can read their upload of `len` bytes. During an upgrade only some may, and a
-    /// replacement that stopped half-way would leave neither store with a quorum.
-    async fn check_all(
-        &self,
-        nodes: &[&SurveyedNode],
-        len: u64,
-        condition: impl Fn(&Survey) -> Condition,
-    ) -> Result<(), BackupError> {
+fn select_targets(nodes: &[SurveyedNode], condition: impl Fn(&Survey) -> Condition) -> Vec<Target> {
+    // A blank node joins the new store by itself.
+    let is_blank = |node: &&SurveyedNode| node.survey.founders.is_empty() && node.survey.backup.is_none();
+    let mut targets: Vec<&SurveyedNode> = nodes.iter().filter(|node| !is_blank(node)).collect();
+    // The founder needs the backup, and a non-voter cannot be the founder.
+    if targets.iter().all(|node| node.survey.never_votes) {
+        targets.extend(nodes.iter().find(|node| !node.survey.never_votes));
+    }
+    // Replace the nodes that hold only an earlier backup first, because the store bootstraps as soon as the
+    // last replica is gone.
+    targets.sort_by_key(|node| !node.survey.founders.is_empty());
+    targets
+        .into_iter()
+        .map(|node| Target { node: node.clone(), condition: condition(&node.survey) })
+        .collect()
+}
+
+fn ids(targets: &[Target]) -> Vec<NodeId> {
+    targets.iter().map(|target| target.node.member.id).collect()
+}
+
+impl<'a> Replacement<'a> {
+    /// Fails unless all nodes can read their upload. During an upgrade only some may, and a replacement that
+    /// stopped half-way would leave neither store with a quorum.
+    ///
+    /// `testers` has the instances that have tried the backups of other stores, and gets the one for this store.
+    pub(super) async fn check(&self, testers: &mut Vec<SocketAddr>) -> Result<(), BackupError> {
         // The upload may have taken long.
-        let surveys = try_join_all(nodes.iter().map(|node| self.survey(node.member.id))).await?;
-        let is_unchanged = nodes.iter().zip(&surveys).all(|(node, now)| condition(&node.survey).holds(now));
-        let (tester, trial) = trial::choose(&surveys, is_unchanged);
+        let surveys = try_join_all(ids(&self.targets).into_iter().map(|node| self.survey(node))).await?;
+        let is_unchanged = self.targets.iter().zip(&surveys).all(|(target, now)| target.condition.holds(now));
+        let mut nodes = Vec::from_iter(self.targets.iter().map(|target| &target.node));
+        let has_tested = |index: usize| testers.contains(&nodes[index].member.address);
+        let (tester, trial) = trial::choose(&surveys, is_unchanged, has_tested);
+        testers.extend(tester.map(|index| nodes[index].member.address));
         let tester = tester.map(|index| nodes[index].member.id);
-        let mut nodes = nodes.to_vec();
-        // A complete trial costs the follower its state, so nothing that can still fail comes after it.
+        // A complete trial makes the follower fetch its state again, so it comes after the cheaper checks.
         nodes.sort_by_key(|node| Some(node.member.id) == tester);
-        for (index, node) in nodes.iter().enumerate() {
-            let others = [&nodes[..index], &nodes[index + 1..]].concat();
+        for node in nodes {
+            let others = [self.uploaded.clone().without(node.member.id)];
             let mut wait = self.start_check(node);
             let trial = (Some(node.member.id) == tester).then_some(trial);
             let check =
                 self.request_with_progress(node.member.id, || CheckUpload { trial }, |_| false, &mut wait);
-            keep_uploads(self.client, self.kind, &others, len, check).await?;
+            self.client.keep_uploads(&others, check).await?;
         }
         Ok(())
     }
 
-    /// Replaces the replicas of nodes that have an upload of `len` bytes, one after the other.
+    /// Replaces the store, and waits until the new store has a leader.
+    pub(super) async fn complete(mut self) -> Result<(), BackupError> {
+        let targets = std::mem::take(&mut self.targets);
+        self.replace_all(targets, self.uploaded.clone()).await?;
+        self.wait_for_leader().await
+    }
+
+    /// Replaces the replicas one after the other.
     async fn replace_all(
         &mut self,
-        mut nodes: &[&SurveyedNode],
-        len: u64,
-        condition: impl Fn(&Survey) -> Condition,
+        targets: Vec<Target>,
+        mut waiting: Uploaded<'_>,
     ) -> Result<(), BackupError> {
-        let Coordinator { client, kind, .. } = *self;
-        while let Some(node) = nodes.split_off_first() {
-            keep_uploads(client, kind, nodes, len, self.replace(node, condition(&node.survey))).await?;
+        let client = self.client;
+        for Target { node, condition } in targets {
+            waiting = waiting.without(node.member.id);
+            client.keep_uploads(std::slice::from_ref(&waiting), self.replace(&node, condition)).await?;
         }
         Ok(())
     }
@@ -201,90 +218,24 @@ impl<'a> Coordinator<'a> {
             });
             if !nodes.is_empty() {
                 let started = self.client.cluster.now();
-                self.replace_empty_store(&Vec::from_iter(&nodes)).await?;
+                self.replace_empty_store(nodes).await?;
                 wait.watch.postpone(self.client.cluster.now() - started);
             }
             wait.pause().await?;
         }
     }
 
-    async fn replace_empty_store(&mut self, nodes: &[&SurveyedNode]) -> Result<(), BackupError> {
+    async fn replace_empty_store(&mut self, nodes: Vec<SurveyedNode>) -> Result<(), BackupError> {
         self.abandoned.extend(nodes.iter().map(|node| node.survey.founders.clone()));
-        let len = self.client.upload(self.kind, self.source, nodes).await?;
+        let targets =
+            Vec::from_iter(nodes.into_iter().map(|node| Target { node, condition: Condition::NoData }));
+        let uploaded = self.client.upload(self.kind, self.source, ids(&targets)).await?;
         // A source that has joined a store since it was replaced may have sent the data of that store.
         if let Source::Node(source) = self.source
             && self.survey(source).await?.backup.is_none()
         {
             return Err(BackupError::NotStarted { kind: self.kind.into() });
         }
-        self.replace_all(nodes, len, |_| Condition::NoData).await
-    }
-}
-
-/// Runs `step`, and meanwhile keeps the uploads of `len` bytes on the `waiting` nodes from expiring.
-async fn keep_uploads(
-    client: &Backups,
-    kind: &str,
-    waiting: &[&SurveyedNode],
-    len: u64,
-    step: impl Future<Output = Result<(), BackupError>>,
-) -> Result<(), BackupError> {
-    let mut step = pin!(step);
-    loop {
-        let outcome = client.cluster.with_timeout(KEEP_ALIVE, &mut step).await.ok().transpose()?;
-        client.renew_upload(kind, waiting, len).await?;
-        if outcome.is_some() {
-            return Ok(());
-        }
-    }
-}
-
-/// A wait for the nodes of a store, which times out only if none of them makes progress.
-struct Wait<'a> {
-    client: &'a Backups,
-    kind: &'a str,
-    progress: Progress<'a>,
-    /// The last [`Survey::progress`] of each node.
-    seen: BTreeMap<NodeId, Option<u64>>,
-    /// The [`Survey::transfer`] of the node that has made progress last.
-    latest: (u64, Option<u64>),
-    watch: StallWatch,
-    started: Duration,
-}
-
-impl<'a> Wait<'a> {
-    fn start(client: &'a Backups, kind: &'a str, step: String) -> Wait<'a> {
-        Wait {
-            client,
-            kind,
-            progress: Progress::start(client, step),
-            seen: BTreeMap::new(),
-            started: client.cluster.now(),
-            latest: (0, None),
-            watch: StallWatch::start(client.timeout.saturating_add(STEP_TIMEOUT), 0, client.cluster.now()),
-        }
-    }
-
-    fn observe(&mut self, node: NodeId, survey: &Survey) {
-        // After its last record, a machine may build indexes or check its files without a sign of progress.
-        let has_all_records = survey.transfer.is_some_and(|(done, size)| size == Some(done));
-        if has_all_records && self.client.cluster.now() < self.started + CHECK_TIMEOUT {
-            self.watch.restart(self.client.cluster.now());
-        }
-        if self.seen.insert(node, survey.progress).is_some_and(|before| before != survey.progress) {
-            self.latest = survey.transfer.unwrap_or(self.latest);
-            self.watch.restart(self.client.cluster.now());
-        }
-    }
-
-    /// Sleeps until the next survey is due.
-    async fn pause(&mut self) -> Result<(), BackupError> {
-        if self.watch.has_stalled(self.client.cluster.now()) {
-            return Err(BackupError::NotStarted { kind: self.kind.into() });
-        }
-        let (done, size) = self.latest;
-        self.progress.report(done, size);
-        self.client.cluster.sleep(POLL).await;
-        Ok(())
+        self.replace_all(targets, uploaded).await
     }
 }

@@ -1,21 +1,22 @@
 //! Restores a backup into a running cluster.
+//!
+//! States and maps have no undo, so every part is checked, and every store is uploaded and tried, before the
+//! first part is changed.
 
 use super::client::Backups;
 use super::error::BackupError;
 use super::file::Backup;
-use super::upload::Source;
-use crate::kv::backup::{Import, SavedEntry};
+use super::outstanding::Outstanding;
+use super::replace::Replacement;
+use super::restore_map::MapRestore;
+use super::restore_state::{Installation, StateRestore};
+use super::upload::{Source, Uploaded};
 use crate::streams::History;
 use devts::__private::ErasedFuture;
 use devts::Node;
 use devts_store::Store;
-use devts_store::internal::resume::through_outage;
 use devts_store::internal::{Condition, Section};
 use std::fmt;
-use std::time::Duration;
-
-/// How long a `Kv` node may wait for its peers to confirm a batch, on top of the request timeout.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a restore has done. Its `Display` output has one line for each node kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -77,6 +78,35 @@ impl fmt::Display for Restored {
     }
 }
 
+/// The selected parts of a backup, in the order in which they are restored. An instance becomes ready with its
+/// store, and should have the states and the sessions by then.
+#[derive(Default)]
+struct Parts<'a> {
+    states: Vec<StateRestore>,
+    maps: Vec<MapRestore>,
+    stores: Vec<StoreRestore<'a>>,
+    /// The kinds that are not selected.
+    skipped: Vec<String>,
+}
+
+struct StoreRestore<'a> {
+    kind: String,
+    section: &'a Section,
+    condition: Condition,
+}
+
+impl Parts<'_> {
+    fn kinds(&self) -> Vec<String> {
+        let states = self.states.iter().map(|state| &state.kind);
+        let maps = self.maps.iter().map(|map| &map.kind);
+        states.chain(maps).chain(self.stores.iter().map(|store| &store.kind)).cloned().collect()
+    }
+}
+
+fn uploads_of<'a>(stores: &[Replacement<'a>]) -> Vec<Uploaded<'a>> {
+    stores.iter().map(|store| store.uploaded.clone()).collect()
+}
+
 impl Backups {
     /// Restores a backup into a running cluster that has no data yet, and waits until its stores can serve.
     ///
@@ -87,9 +117,8 @@ impl Backups {
     ///
     /// # Errors
     ///
-    /// Changes nothing if a store or a node without a `merge` hook is [not empty](BackupError::NotEmpty), or
-    /// if nodes that the backup needs are not running or have another state schema. After any other error,
-    /// fix its cause and call [`replace`](Backups::replace).
+    /// Fails if a store or a node without a `merge` hook is [not empty](BackupError::NotEmpty), and otherwise
+    /// like [`replace`](Backups::replace), which also completes an incomplete restore.
     pub async fn restore(&self, backup: &Backup) -> Result<Restored, BackupError> {
         self.restore_all(backup, false).await
     }
@@ -102,8 +131,13 @@ impl Backups {
     ///
     /// # Errors
     ///
-    /// Changes nothing if nodes that the backup needs are not running. After any other error, fix its cause
-    /// and repeat the call.
+    /// All parts are checked before the first one is changed. So the call changes nothing if nodes that the
+    /// backup needs are not running or cannot read it, if a map would exceed its limits, or if a volume has no
+    /// space for the copies of the stores.
+    ///
+    /// A call that fails or is dropped after these checks logs `the restore is incomplete` with the parts that
+    /// are left, and passes that line to [`on_progress`](Backups::on_progress). Fix the cause, and repeat the
+    /// call.
     pub async fn replace(&self, backup: &Backup) -> Result<Restored, BackupError> {
         self.restore_all(backup, true).await
     }
@@ -115,63 +149,116 @@ impl Backups {
         overwrite: bool,
     ) -> ErasedFuture<'a, Result<Restored, BackupError>> {
         ErasedFuture::new(async move {
-            let mut restored = Restored::default();
-            let mut selected = Vec::new();
-            for section in &backup.archive.sections {
-                let kind = self.target_of(section)?;
-                if self.includes(&kind) {
-                    selected.push((kind, section))
-                } else {
-                    restored.skipped.push(kind)
-                }
+            let parts = self.prepare_parts(backup, overwrite).await?;
+            let mut installations = self.check_cluster(&parts, overwrite).await?;
+            let mut stores = self.prepare_stores(&parts.stores).await?;
+            if !stores.is_empty() {
+                // The uploads and the trials can take hours, in which nodes stop or receive data.
+                installations =
+                    self.keep_uploads(&uploads_of(&stores), self.check_cluster(&parts, overwrite)).await?;
             }
-            let mut states = Vec::new();
-            for section in &backup.archive.states {
-                match self.target_of(section)? {
-                    kind if self.includes(&kind) => {
-                        states.push(self.prepare_state(kind, section.clone(), overwrite).await?)
-                    }
-                    kind => restored.skipped.push(kind),
-                }
+
+            let kinds = parts.kinds();
+            let mut outstanding = Outstanding::new(self, kinds.clone());
+            let mut restored = Restored { kinds, skipped: parts.skipped, ..Restored::default() };
+            for (state, installation) in parts.states.into_iter().zip(installations) {
+                restored.merged.extend(installation.is_merge().then(|| state.kind.clone()));
+                self.keep_uploads(&uploads_of(&stores), self.restore_state(state, installation)).await?;
+                outstanding.complete_next();
             }
-            if selected.is_empty() && states.is_empty() {
-                return Err(BackupError::Refused {
-                    why: "the backup has no data of the selected kind".into(),
-                });
+            for map in parts.maps {
+                restored.add_map(
+                    self.keep_uploads(&uploads_of(&stores), self.restore_map(map, overwrite)).await?,
+                );
+                outstanding.complete_next();
             }
-            // Streams work as soon as the new instances run, and their first message must not block the
-            // restore.
-            let streams_kind = <Store<History> as Node>::kind();
-            let overwrites = |kind: &str| overwrite || kind == streams_kind;
-            for (kind, _) in selected.iter().filter(|(_, section)| section.is_store()) {
-                let nodes = self.survey_for_first_start(kind).await?;
-                if !overwrites(kind) && nodes.iter().any(|node| node.survey.has_data) {
-                    return Err(BackupError::NotEmpty { kind: kind.clone() });
-                }
-            }
-            for (kind, _) in selected.iter().filter(|(_, section)| !section.is_store()) {
-                self.ready_replica(kind).await?;
-            }
-            // An instance becomes ready with its store, and should have the states and the sessions by then.
-            for state in states {
-                restored.kinds.push(state.kind.clone());
-                restored.merged.extend(state.is_merge().then(|| state.kind.clone()));
-                self.restore_state(state).await?;
-            }
-            // Streams come before the other stores, whose data would let them create an empty one meanwhile.
-            selected.sort_by_key(|(kind, section)| (section.is_store(), kind != streams_kind));
-            for (kind, section) in selected {
-                if section.is_store() {
-                    let nodes = self.survey_for_first_start(&kind).await?;
-                    let condition = if overwrites(&kind) { Condition::Always } else { Condition::NoData };
-                    self.replace_store(&kind, &nodes, Source::Section(section), |_| condition).await?;
-                } else {
-                    restored.add_map(self.import(&kind, section, overwrite).await?);
-                }
-                restored.kinds.push(kind);
+            while !stores.is_empty() {
+                let store = stores.remove(0);
+                self.keep_uploads(&uploads_of(&stores), store.complete()).await?;
+                outstanding.complete_next();
             }
             Ok(restored)
         })
+    }
+
+    /// Selects the parts of a backup, and has the nodes check the states and the maps.
+    async fn prepare_parts<'a>(&self, backup: &'a Backup, overwrite: bool) -> Result<Parts<'a>, BackupError> {
+        let streams_kind = <Store<History> as Node>::kind();
+        let mut parts = Parts::default();
+        for section in &backup.archive.sections {
+            let kind = self.target_of(section)?;
+            if !self.includes(&kind) {
+                parts.skipped.push(kind);
+            } else if section.is_store() {
+                // Streams work as soon as the new instances run, and their first message must not block the
+                // restore.
+                let condition =
+                    if overwrite || kind == streams_kind { Condition::Always } else { Condition::NoData };
+                parts.stores.push(StoreRestore { kind, section, condition });
+            } else {
+                parts.maps.push(self.prepare_map(kind, section.clone(), overwrite).await?);
+            }
+        }
+        // Streams come before the other stores, whose data would let them create an empty one meanwhile.
+        parts.stores.sort_by_key(|store| store.kind != streams_kind);
+        for section in &backup.archive.states {
+            match self.target_of(section)? {
+                kind if self.includes(&kind) => {
+                    parts.states.push(self.prepare_state(kind, section.clone()).await?)
+                }
+                kind => parts.skipped.push(kind),
+            }
+        }
+        if parts.kinds().is_empty() {
+            return Err(BackupError::Refused { why: "the backup has no data of the selected kind".into() });
+        }
+        Ok(parts)
+    }
+
+    /// Fails unless the nodes of all parts are running, and have no data that the restore must not discard.
+    /// Returns the installation of each state.
+    async fn check_cluster(
+        &self,
+        parts: &Parts<'_>,
+        overwrite: bool,
+    ) -> Result<Vec<Installation>, BackupError> {
+        let mut installations = Vec::new();
+        for state in &parts.states {
+            installations.push(self.plan_installation(state, overwrite).await?);
+        }
+        for map in &parts.maps {
+            self.ready_replica(&map.kind).await?;
+        }
+        for StoreRestore { kind, condition, .. } in &parts.stores {
+            let nodes = self.survey_for_first_start(kind).await?;
+            if !nodes.iter().all(|node| condition.holds(&node.survey)) {
+                return Err(BackupError::NotEmpty { kind: kind.clone() });
+            }
+        }
+        Ok(installations)
+    }
+
+    /// Uploads all stores, and then has their nodes check and try them.
+    async fn prepare_stores<'a>(
+        &'a self,
+        stores: &'a [StoreRestore<'a>],
+    ) -> Result<Vec<Replacement<'a>>, BackupError> {
+        let mut prepared = Vec::new();
+        for StoreRestore { kind, section, condition } in stores {
+            let upload = async {
+                let nodes = self.survey_for_first_start(kind).await?;
+                self.start_replacement(kind, &nodes, Source::Section(section), |_| *condition).await
+            };
+            let replacement = self.keep_uploads(&uploads_of(&prepared), upload).await?;
+            prepared.push(replacement);
+        }
+        let mut testers = Vec::new();
+        for (index, store) in prepared.iter().enumerate() {
+            let mut others = uploads_of(&prepared);
+            others.remove(index);
+            self.keep_uploads(&others, store.check(&mut testers)).await?;
+        }
+        Ok(prepared)
     }
 
     /// Returns the node kind into which a section is restored.
@@ -186,29 +273,5 @@ impl Backups {
             return Err(BackupError::Refused { why });
         }
         kinds.pop_first().ok_or(BackupError::NoNodes)
-    }
-
-    async fn import(
-        &self,
-        kind: &str,
-        section: &Section,
-        overwrite: bool,
-    ) -> Result<RestoredMap, BackupError> {
-        let node = self.ready_replica(kind).await?;
-        let mut total = RestoredMap { kind: kind.into(), ..RestoredMap::default() };
-        let section = section.clone();
-        let entries =
-            self.with_file(move || Ok(postcard::from_bytes::<Vec<SavedEntry>>(&section.read()?))).await?;
-        let mut entries = entries.map_err(|_| BackupError::Damaged)?.into_iter();
-        let timeout = self.timeout.saturating_add(CONFIRMATION_TIMEOUT);
-        while let Some(import) = Import::next(&mut entries, overwrite) {
-            let request = || self.cluster.request(node, import.clone()).timeout(timeout);
-            let imported = through_outage(&self.cluster, request).await;
-            let imported = imported.map_err(BackupError::request(kind))?;
-            total.keys += imported.written;
-            total.expired_keys += imported.expired;
-            total.kept_keys += imported.kept;
-        }
-        Ok(total)
     }
 }

@@ -3,7 +3,7 @@
 use super::client::{Backups, POLL};
 use super::error::BackupError;
 use super::progress::Progress;
-use super::replicas::{STATE_TIMEOUT, accepted, node_of, unexpected};
+use super::replicas::{Replicas, STATE_TIMEOUT, accepted, node_of, unexpected};
 use bytes::Bytes;
 use devts::NodeId;
 use devts::toolkit::backup::{BackupRequest, BackupResponse, Generation, Mode, Position, Report};
@@ -17,6 +17,13 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 pub(super) struct StateRestore {
     pub(super) kind: String,
     saved: Bytes,
+    schema: String,
+    /// The replicas that can read only a part of the state.
+    partial_readers: Vec<NodeId>,
+}
+
+/// Where and how a state is installed, given what its replicas have just reported.
+pub(super) struct Installation {
     mode: Mode,
     /// The replica that installs the backup.
     target: Report,
@@ -25,28 +32,40 @@ pub(super) struct StateRestore {
     generation: Generation,
 }
 
-impl StateRestore {
+impl Installation {
     pub(super) fn is_merge(&self) -> bool {
         self.mode == Mode::Keep && !self.target.is_empty
     }
 }
 
 impl Backups {
-    /// Checks that a state can be restored, and changes nothing.
+    /// Reads a state from the backup, and checks that all running replicas can read it too.
     pub(super) async fn prepare_state(
         &self,
         kind: String,
         section: Section,
-        overwrite: bool,
     ) -> Result<StateRestore, BackupError> {
         let saved = self.with_file(move || section.read()).await?;
         let schema = self.describe_state(saved.clone()).await?.schema;
-        self.ready_replica(&kind).await?;
-        let mut replicas = self.query_replicas(&kind, &BackupRequest::Check { schema }).await;
-        if let Some(error) = replicas.errors.pop() {
-            return Err(error);
-        }
+        let replicas = self.check_schema(&kind, &schema).await?;
         let partial_readers = self.verify_state(&kind, &replicas.reports, &saved).await?;
+        Ok(StateRestore { kind, saved, schema, partial_readers })
+    }
+
+    async fn check_schema(&self, kind: &str, schema: &str) -> Result<Replicas, BackupError> {
+        self.ready_replica(kind).await?;
+        let mut replicas = self.query_replicas(kind, &BackupRequest::Check { schema: schema.into() }).await;
+        replicas.errors.pop().map_or(Ok(replicas), Err)
+    }
+
+    /// Chooses the replica that installs a state, and changes nothing.
+    pub(super) async fn plan_installation(
+        &self,
+        restore: &StateRestore,
+        overwrite: bool,
+    ) -> Result<Installation, BackupError> {
+        let StateRestore { kind, schema, partial_readers, .. } = restore;
+        let replicas = self.check_schema(kind, schema).await?;
         // Only some replicas can recognize a state without data, and one with gaps may just have missed it.
         let best = replicas.reports.iter().min_by_key(|report| {
             let doubt = (report.missing_events, !report.knows_initial_state, !report.is_empty);
@@ -60,11 +79,11 @@ impl Backups {
             return Err(BackupError::Refused { why });
         }
         if !overwrite && !target.is_empty && !target.can_merge {
-            return Err(BackupError::NotEmpty { kind });
+            return Err(BackupError::NotEmpty { kind: kind.clone() });
         }
         let generation = replicas.reports.iter().map(|report| report.generation).max().unwrap_or_default();
         let mode = if overwrite { Mode::Replace } else { Mode::Keep };
-        Ok(StateRestore { kind, saved, mode, target, after: replicas.emitted(), generation })
+        Ok(Installation { mode, target, after: replicas.emitted(), generation })
     }
 
     /// Fails unless all replicas can read the state, and returns those that read only a part of it.
@@ -91,8 +110,13 @@ impl Backups {
         Ok(partial_readers)
     }
 
-    pub(super) async fn restore_state(&self, restore: StateRestore) -> Result<(), BackupError> {
-        let StateRestore { kind, saved, mode, target, after, generation } = restore;
+    pub(super) async fn restore_state(
+        &self,
+        restore: StateRestore,
+        installation: Installation,
+    ) -> Result<(), BackupError> {
+        let StateRestore { kind, saved, .. } = restore;
+        let Installation { mode, target, after, generation } = installation;
         let transfer = self.upload_state(&kind, &target, saved).await?;
         let install = BackupRequest::Install { transfer, mode, after, generation };
         match self.call(&kind, node_of(&target), &install).await? {
@@ -133,22 +157,15 @@ impl Backups {
                 // The piece may have arrived. An empty one only returns the length of the transfer.
                 match self.send(node, &BackupRequest::Write { transfer, piece: Bytes::new() }).await? {
                     BackupResponse::Transfer { len, .. } if len == offset => {}
-                    BackupResponse::Transfer { len, .. } if len == end => {
-                        return Ok(Some(BackupResponse::Done));
-                    }
-                    _ => return Ok(None), // 0.1.3 does not return the length
+                    response => return Ok(response),
                 }
             }
-            self.send(node, &BackupRequest::Write { transfer, piece: piece.clone() }).await.map(Some)
+            self.send(node, &BackupRequest::Write { transfer, piece: piece.clone() }).await
         };
-        let Some(response) = through_outage(&self.cluster, write).await.transpose() else {
-            let why = format!(
-                "the link to node {node} of the kind `{kind}` was cut, and its release cannot continue an \
-                 upload: retry"
-            );
-            return Err(BackupError::Refused { why });
-        };
-        accepted(kind, node, response).map(drop)
+        match accepted(kind, node, through_outage(&self.cluster, write).await)? {
+            BackupResponse::Transfer { len, .. } if len == end => Ok(()),
+            _ => Err(unexpected(kind)),
+        }
     }
 
     async fn await_replicas(&self, kind: &str, installed: &Report) -> Result<(), BackupError> {

@@ -38,6 +38,8 @@ struct Selection {
     others: Vec<String>,
     /// Each with the reason.
     omitted: Vec<(String, String)>,
+    /// Those of `omitted` that may have data.
+    missing: Vec<String>,
 }
 
 impl Backups {
@@ -107,10 +109,11 @@ impl Backups {
         file: Option<Box<dyn File>>,
     ) -> ErasedFuture<'_, Result<Backup, BackupError>> {
         ErasedFuture::new(async move {
-            let Selection { included, others, mut omitted } = self.select_kinds().await;
+            let Selection { included, others, mut omitted, mut missing } = self.select_kinds().await;
             let mut states = Vec::new();
             for kind in others {
                 let taken = self.take_state(&kind, is_stale).await?;
+                missing.extend(taken.is_missing_data.then(|| kind.clone()));
                 omitted.extend(taken.omission.map(|reason| (kind.clone(), reason)));
                 states.extend(taken.saved.map(|saved| (kind, saved)));
             }
@@ -128,7 +131,7 @@ impl Backups {
             for (kind, saved) in states {
                 writer = self.with_file(move || writer.add_state(kind, &saved).map(|()| writer)).await?;
             }
-            Ok(Backup { archive: self.with_file(move || writer.finish(omitted)).await? })
+            Ok(Backup { archive: self.with_file(move || writer.finish(omitted)).await?, missing })
         })
     }
 
@@ -140,6 +143,7 @@ impl Backups {
         });
         let mut included = Vec::new();
         let mut omitted = Vec::new();
+        let mut missing = Vec::new();
         for (kind, state) in kinds {
             let is_map = Section::is_map_kind(&kind);
             let reason = match state {
@@ -147,6 +151,7 @@ impl Backups {
                 KindState::Left if !self.includes(&kind) => continue,
                 _ if !self.includes(&kind) => Some("another kind was selected"),
                 KindState::Left if has_store || is_map && has_map || !is_map_or_store(&kind) => {
+                    missing.push(kind.clone());
                     Some("all its nodes have stopped")
                 }
                 _ => None,
@@ -164,7 +169,7 @@ impl Backups {
             let first = self.members(kind).into_iter().next();
             (Section::is_map_kind(kind), first.map(|member| member.address) != Some(self.preferred))
         });
-        Selection { included, others, omitted }
+        Selection { included, others, omitted, missing }
     }
 
     /// Returns all node kinds that the cluster remembers, so that a kind that is down is not overlooked.

@@ -15,6 +15,8 @@ pub(super) struct TakenState {
     pub(super) saved: Option<Bytes>,
     /// What the backup omits of this kind, and why.
     pub(super) omission: Option<String>,
+    /// Whether the kind may have data that the backup does not have.
+    pub(super) is_missing_data: bool,
 }
 
 impl Backups {
@@ -37,19 +39,21 @@ impl Backups {
                 format!("a part of the state. It is INCOMPLETE, because even its best replica is missing {missing} events");
             self.warn_of_omission(kind, reason)
         });
-        Ok(TakenState { saved: Some(saved), omission })
+        Ok(TakenState { saved: Some(saved), omission, is_missing_data: missing > 0 })
     }
 
     /// Nodes that do not respond may have no data at all, so they fail a backup only if they were selected.
     fn omit_state(&self, kind: &str, mut replicas: Replicas) -> Result<TakenState, BackupError> {
         let down = replicas.reports.is_empty().then(|| BackupError::Down { kind: kind.into() });
-        let reason = match replicas.errors.pop().or(down) {
+        let error = replicas.errors.pop().or(down);
+        let is_missing_data = error.is_some();
+        let reason = match error {
             None => "these nodes keep no state on disk".into(),
             Some(error) if self.only.is_some() => return Err(error),
             Some(error) => self
                 .warn_of_omission(kind, format!("any data of these nodes is NOT BACKED UP, because {error}")),
         };
-        Ok(TakenState { saved: None, omission: Some(reason) })
+        Ok(TakenState { saved: None, omission: Some(reason), is_missing_data })
     }
 
     /// Logs an omission, because a scheduled backup has no reader for its result.

@@ -9,9 +9,17 @@ const MAX_LAG: u64 = 10_000;
 ///
 /// A complete trial costs a follower its state. So it needs a restore that `may_proceed` afterwards, and a
 /// leader and a quorum that are intact without that follower.
-pub(super) fn choose(surveys: &[Survey], may_proceed: bool) -> (Option<usize>, Trial) {
+///
+/// An instance does not serve during a trial, so one that `has_tested` the backup of another store is preferred.
+pub(super) fn choose(
+    surveys: &[Survey],
+    may_proceed: bool,
+    has_tested: impl Fn(usize) -> bool,
+) -> (Option<usize>, Trial) {
     let mut candidates: Vec<usize> = (0..surveys.len()).collect();
-    candidates.sort_by_key(|index| (surveys[*index].transfer.is_some(), surveys[*index].leads));
+    candidates.sort_by_key(|index| {
+        (surveys[*index].transfer.is_some(), surveys[*index].leads, !has_tested(*index))
+    });
     match candidates.iter().find(|index| may_proceed && is_dispensable(&surveys[**index], surveys)) {
         Some(follower) => (Some(*follower), Trial::Complete),
         None => (candidates.first().copied(), Trial::Partial),
@@ -45,13 +53,13 @@ mod tests {
 
     #[test]
     fn only_a_follower_that_the_store_can_spare_installs_completely() {
-        assert_eq!(choose(&healthy(), true), (Some(1), Trial::Complete));
-        assert_eq!(choose(&healthy(), false), (Some(1), Trial::Partial));
-        assert_eq!(choose(&healthy()[..2], true), (Some(1), Trial::Partial));
+        assert_eq!(choose(&healthy(), true, |_| false), (Some(1), Trial::Complete));
+        assert_eq!(choose(&healthy(), false, |_| false), (Some(1), Trial::Partial));
+        assert_eq!(choose(&healthy()[..2], true, |_| false), (Some(1), Trial::Partial));
         let mut surveys = healthy();
         surveys[2].is_missing_machine_files = true;
-        assert_eq!(choose(&surveys, true), (Some(2), Trial::Complete));
+        assert_eq!(choose(&surveys, true, |_| false), (Some(2), Trial::Complete));
         surveys[2] = Survey { transfer: Some((1, None)), ..healthy()[2].clone() };
-        assert_eq!(choose(&surveys, true), (Some(2), Trial::Complete));
+        assert_eq!(choose(&surveys, true, |_| false), (Some(2), Trial::Complete));
     }
 }

@@ -3,13 +3,17 @@
 use super::client::Backups;
 use super::error::BackupError;
 use super::progress::Progress;
-use super::survey::SurveyedNode;
 use bytes::Bytes;
 use devts::NodeId;
 use devts::toolkit::unblock_disk;
 use devts_store::internal::resume::through_outage;
 use devts_store::internal::{Download, Section, StoreFile, Upload};
 use futures_util::future::try_join_all;
+use std::pin::pin;
+use std::time::Duration;
+
+/// The interval at which the nodes that wait for their replacement are reminded to keep their upload.
+const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// Where the data of a new store comes from.
 #[derive(Clone, Copy)]
@@ -19,19 +23,35 @@ pub(super) enum Source<'a> {
     Node(NodeId),
 }
 
+/// A file that nodes of one store have received. They delete it unless it is [kept](Backups::keep_uploads).
+#[derive(Clone)]
+pub(super) struct Uploaded<'a> {
+    kind: &'a str,
+    nodes: Vec<NodeId>,
+    len: u64,
+}
+
+impl Uploaded<'_> {
+    /// Leaves out a node that is about to use its file.
+    pub(super) fn without(mut self, node: NodeId) -> Self {
+        self.nodes.retain(|other| *other != node);
+        self
+    }
+}
+
 enum Reader {
     File(StoreFile),
     Node(Download),
 }
 
 impl Backups {
-    /// Returns the length of the file once all `nodes` have it on their disks. Nothing is replaced yet.
-    pub(super) async fn upload(
+    /// Returns once all `nodes` have the file on their disks. Nothing is replaced yet.
+    pub(super) async fn upload<'a>(
         &self,
-        kind: &str,
+        kind: &'a str,
         source: Source<'_>,
-        nodes: &[&SurveyedNode],
-    ) -> Result<u64, BackupError> {
+        nodes: Vec<NodeId>,
+    ) -> Result<Uploaded<'a>, BackupError> {
         let mut progress = Progress::start(self, format!("uploading {kind}"));
         let mut reader = match source {
             Source::Section(section) => {
@@ -57,33 +77,39 @@ impl Backups {
             };
             let piece = Upload { offset: len, bytes, is_last };
             len += piece.bytes.len() as u64;
-            self.send_piece(kind, nodes, piece).await?;
+            self.send_piece(kind, &nodes, piece).await?;
             if is_last {
-                return Ok(len);
+                return Ok(Uploaded { kind, nodes, len });
             }
             progress.report(len, total);
         }
     }
 
-    /// Keeps an upload of `len` bytes from expiring. Fails if a node no longer has it.
-    pub(super) async fn renew_upload(
+    /// Runs `step`, and meanwhile keeps the `waiting` uploads from expiring. Fails if a node has lost its file.
+    ///
+    /// A renewal is never abandoned half-way, because the node could not take its file while it handles one.
+    pub(super) async fn keep_uploads<T>(
         &self,
-        kind: &str,
-        nodes: &[&SurveyedNode],
-        len: u64,
-    ) -> Result<(), BackupError> {
-        self.send_piece(kind, nodes, Upload { offset: len, bytes: Bytes::new(), is_last: false }).await
+        waiting: &[Uploaded<'_>],
+        step: impl Future<Output = Result<T, BackupError>>,
+    ) -> Result<T, BackupError> {
+        let mut step = pin!(step);
+        loop {
+            let outcome = self.cluster.with_timeout(KEEP_ALIVE, &mut step).await.ok().transpose()?;
+            for Uploaded { kind, nodes, len } in waiting {
+                let renewal = Upload { offset: *len, bytes: Bytes::new(), is_last: false };
+                self.send_piece(kind, nodes, renewal).await?;
+            }
+            if let Some(outcome) = outcome {
+                return Ok(outcome);
+            }
+        }
     }
 
-    async fn send_piece(
-        &self,
-        kind: &str,
-        nodes: &[&SurveyedNode],
-        piece: Upload,
-    ) -> Result<(), BackupError> {
+    async fn send_piece(&self, kind: &str, nodes: &[NodeId], piece: Upload) -> Result<(), BackupError> {
         let mut requests = Vec::new();
         for node in nodes {
-            let request = || self.cluster.request(node.member.id, piece.clone()).timeout(self.timeout);
+            let request = || self.cluster.request(*node, piece.clone()).timeout(self.timeout);
             requests.push(through_outage(&self.cluster, request));
         }
         try_join_all(requests).await.map(drop).map_err(BackupError::request(kind))

@@ -5,6 +5,7 @@ use super::handle::KvHandle;
 use super::map::KvMap;
 use super::map::rows::KEYS_PER_STEP;
 use super::node::Kv;
+use crate::limits::{Limits, WriteError};
 use bytes::Bytes;
 use devts::handlers::Reply;
 use devts::{Context, Event};
@@ -29,6 +30,10 @@ pub(crate) struct SavedEntry {
 impl SavedEntry {
     fn len(&self) -> usize {
         self.key.len() + self.value.len() + 32
+    }
+
+    fn ttl(&self, wall: Duration) -> Option<Duration> {
+        Some(Duration::from_millis(self.expires_at?).saturating_sub(wall))
     }
 }
 
@@ -83,6 +88,60 @@ pub(crate) struct Import {
     entries: Vec<SavedEntry>,
     /// Whether to overwrite the keys that have a value or a tombstone.
     overwrite: bool,
+    /// Has entries that are only checked. They are apart from `entries`, because 0.1.4 ignores this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    trial: Option<Trial>,
+}
+
+/// Makes an [`Import`] fail if these entries would exceed the limits of the map.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Trial {
+    entries: Vec<SavedEntry>,
+    /// The result of the previous trial of the same restore.
+    earlier: Growth,
+}
+
+/// What the entries of a backup would add to the usage of a map.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Growth {
+    keys: usize,
+    bytes: isize,
+}
+
+impl Trial {
+    fn run(self, map: &KvMap, overwrite: bool, wall: Duration) -> Result<Growth, WriteError> {
+        let present = map.usage();
+        let mut usage = Limits {
+            entries: present.entries.saturating_add(self.earlier.keys),
+            bytes: present.bytes.saturating_add_signed(self.earlier.bytes),
+        };
+        let (entries, _) = select(self.entries, map, overwrite, wall);
+        for entry in &entries {
+            usage = map.usage_after(usage, [(entry.key.as_str(), Some(&entry.value))])?;
+        }
+        let bytes = usage.bytes.wrapping_sub(present.bytes) as isize;
+        Ok(Growth { keys: usage.entries - present.entries, bytes })
+    }
+}
+
+/// Returns the entries that must be written to the map.
+fn select(
+    mut entries: Vec<SavedEntry>,
+    map: &KvMap,
+    overwrite: bool,
+    wall: Duration,
+) -> (Vec<SavedEntry>, Imported) {
+    let total = entries.len();
+    entries.retain(|entry| entry.ttl(wall) != Some(Duration::ZERO));
+    let unexpired = entries.len();
+    entries.retain(|entry| overwrite || map.entry(&entry.key).is_none());
+    let imported = Imported {
+        written: entries.len() as u64,
+        expired: (total - unexpired) as u64,
+        kept: (unexpired - entries.len()) as u64,
+        growth: Growth::default(),
+    };
+    (entries, imported)
 }
 
 /// The number of entries with each outcome.
@@ -92,13 +151,21 @@ pub(crate) struct Imported {
     pub(crate) written: u64,
     pub(crate) expired: u64,
     pub(crate) kept: u64,
+    /// The result of a trial, including that of the earlier ones.
+    pub(crate) growth: Growth,
 }
 
 impl Import {
     /// Takes the entries for the next request. Returns `None` if there are none left.
     pub(crate) fn next(entries: &mut impl Iterator<Item = SavedEntry>, overwrite: bool) -> Option<Import> {
         let entries = take_page(entries.take(IMPORT_ENTRIES));
-        (!entries.is_empty()).then_some(Import { entries, overwrite })
+        (!entries.is_empty()).then_some(Import { entries, overwrite, trial: None })
+    }
+
+    /// Returns a request that writes nothing, and fails if this one would after the `earlier` ones.
+    pub(crate) fn into_trial(self, earlier: Growth) -> Import {
+        let trial = Some(Trial { entries: self.entries, earlier });
+        Import { entries: Vec::new(), overwrite: self.overwrite, trial }
     }
 
     /// Selects the entries to write from the current map, and returns the future that writes them.
@@ -107,29 +174,21 @@ impl Import {
         map: &KvMap,
         kv: KvHandle,
     ) -> impl Future<Output = Result<Imported, KvError>> + use<> {
-        let Import { mut entries, overwrite } = self;
-        let total = entries.len();
+        let Import { entries, overwrite, trial } = self;
         let wall = kv.node().wall();
-        let ttl =
-            move |entry: &SavedEntry| Some(Duration::from_millis(entry.expires_at?).saturating_sub(wall));
-        entries.retain(|entry| ttl(entry) != Some(Duration::ZERO));
-        let unexpired = entries.len();
-        entries.retain(|entry| overwrite || map.entry(&entry.key).is_none());
-        let imported = Imported {
-            written: entries.len() as u64,
-            expired: (total - unexpired) as u64,
-            kept: (unexpired - entries.len()) as u64,
-        };
+        let growth = trial.map(|trial| trial.run(map, overwrite, wall)).transpose();
+        let (entries, imported) = select(entries, map, overwrite, wall);
         async move {
+            let growth = growth?.unwrap_or_default();
             let mut entries = entries.into_iter().peekable();
             while let Some(entry) = entries.next() {
-                let ttl = ttl(&entry);
+                let ttl = entry.ttl(wall);
                 let put = kv.put(entry.key, entry.value);
                 let put = if let Some(ttl) = ttl { put.ttl(ttl) } else { put };
                 // The events of one node arrive in order, so the last write confirms the earlier ones.
                 if entries.peek().is_none() { put.everywhere().await? } else { put.await? }
             }
-            Ok(imported)
+            Ok(Imported { growth, ..imported })
         }
     }
 }

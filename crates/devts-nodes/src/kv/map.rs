@@ -252,7 +252,15 @@ impl KvMap {
         &self,
         values: impl IntoIterator<Item = (&'a str, Option<&'a Bytes>)>,
     ) -> Result<(), WriteError> {
-        let mut would_be = self.usage();
+        self.usage_after(self.usage(), values).map(drop)
+    }
+
+    /// Like [`KvMap::check_limits`], but starts from the given usage, and returns the usage after the writes.
+    pub(crate) fn usage_after<'a>(
+        &self,
+        mut would_be: Limits,
+        values: impl IntoIterator<Item = (&'a str, Option<&'a Bytes>)>,
+    ) -> Result<Limits, WriteError> {
         let mut grows = false;
         for (key, value) in values {
             check_lengths(key, value)?;
@@ -270,7 +278,7 @@ impl KvMap {
             grows |= after > before;
             would_be.entries =
                 would_be.entries + usize::from(after.is_some()) - usize::from(before.is_some());
-            would_be.bytes = would_be.bytes + after.unwrap_or(0) - before.unwrap_or(0);
+            would_be.bytes = (would_be.bytes + after.unwrap_or(0)).saturating_sub(before.unwrap_or(0));
         }
         // Deletes and shorter values are accepted even above the limits, since they free up space. While a
         // quota is being indexed, the usage still includes some of its keys.
@@ -278,7 +286,7 @@ impl KvMap {
         if grows && is_full && !self.is_indexing_quotas() {
             return Err(WriteError::Full { would_be, limits: self.limits.clone() });
         }
-        Ok(())
+        Ok(would_be)
     }
 
     /// Applies a local or remote write. The greatest write by [`Entry::order`] wins.

@@ -241,7 +241,8 @@ impl SessionStore {
     /// `Session::insert`, or a JSON pointer such as `/account/id` or [`SessionStore::AXUM_LOGIN_USER`]. A
     /// session matches if the value there equals `user`, or is a struct whose field `id` does. A number
     /// equals the string of its digits. A warning is logged if the sessions suggest a mistake, for example if
-    /// no session matches but one has the id in another field.
+    /// no session matches but one has the id in another field. There is no warning if `user` is a number that a
+    /// struct has in another field than its `id`, because equal numbers are often a coincidence.
     ///
     /// The call wins over concurrent saves and over a concurrent `cycle_id`. An instance that is cut off ends
     /// the user's sessions once it reconnects, including those that it has created in the meantime. The call

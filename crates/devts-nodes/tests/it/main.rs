@@ -23,6 +23,7 @@ mod digests;
 mod everywhere;
 mod everywhere_mixed;
 mod expiry;
+mod failed_restores;
 mod first_starts;
 mod instance_readiness;
 mod instances;

@@ -1,11 +1,14 @@
 //! Restores that a machine refuses, or whose command disappears.
 
 use super::backups::{assert_all_have, backups, filled};
+use super::ledger::Ledger;
 use super::{Instance, directory, power_cycle};
 use crate::hosts::{SECOND, with_hosts};
-use devts::sim::{Machine, World};
+use devts::sim::{Machine, Shared, World};
 use devts::{Error, Result};
-use futures_util::future::select;
+use devts_nodes::backup::Backups;
+use devts_store::{Store, StoreHandle};
+use futures_util::future::{select, try_join_all};
 use std::time::Duration;
 
 fn unknown_schema() -> Result {
@@ -37,6 +40,37 @@ fn backup_that_install_refuses_leaves_the_store_as_it_was() {
             assert_all_have(&nodes, &entries).await
         });
     }
+}
+
+/// A node does not serve during its trial, and neither does its instance.
+#[test]
+fn one_instance_tries_the_backups_of_all_stores() {
+    with_hosts(7, async |world, hosts| {
+        let (nodes, _) = filled(hosts, 3, 10).await?;
+        let installs = Shared::<Vec<usize>>::default();
+        let start_second = async |(index, node): (usize, &Instance)| {
+            let ledger = Ledger::open(directory(&hosts[index], "second engine"))?;
+            let installs = installs.clone();
+            node.before("install", move || {
+                installs.with(|installs| installs.push(index));
+                Ok(())
+            });
+            ledger.hook.set(node.hook.get());
+            let store = Store::on(directory(&hosts[index], "second store")).disk_machine(ledger);
+            Result::Ok(StoreHandle::from(node.process.join(store).name("second").await?))
+        };
+        let second = try_join_all(nodes.iter().enumerate().map(start_second)).await?;
+        second[0].apply("tea".into()).await?;
+        let client = Backups::new(nodes[0].store.node());
+        let backup = client.take().await?;
+        nodes[0].store.take_leadership().await?;
+        second[2].take_leadership().await?;
+        world.sleep(SECOND).await;
+        installs.set(Vec::new());
+        client.replace(&backup).await?;
+        assert_eq!(installs.get()[..2], [1, 1]);
+        Ok(())
+    });
 }
 
 #[test]
