@@ -1,5 +1,6 @@
 //! `Batch`: the commands of one call of `apply`.
 
+use super::engine::CommandName;
 use super::position::FilePosition;
 use crate::machine::At;
 use crate::machine::envelope::Envelope;
@@ -71,6 +72,11 @@ impl<'a> Batch<'a> {
     fn only_command(&self) -> Option<Suspect<'_>> {
         let [Command { id, index, encoded, .. }] = &self.commands[..] else { return None };
         Some(Suspect { id: *id, index: *index, command: encoded })
+    }
+
+    /// Returns the command of a batch that has only one.
+    pub(super) fn name_of_only_command(&self) -> Option<CommandName> {
+        self.only_command().map(|Suspect { id, index, .. }| CommandName { id, index })
     }
 
     /// Runs `apply`, so that the next process knows about this batch if this one ends meanwhile.

@@ -18,6 +18,7 @@ use devts::Error;
 use devts::rt::{Lock, is_full};
 use serde::{Deserialize, Serialize};
 use std::io::{self, BufReader, Read};
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -33,6 +34,20 @@ pub(crate) type Outcome<T> = Result<T, String>;
 
 /// An operation has failed for this reason, but has left the machine as it was, and can be retried.
 pub(crate) struct Postponed(pub(crate) String);
+
+/// Identifies a command for an operator.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CommandName {
+    pub(crate) id: u64,
+    pub(crate) index: u64,
+}
+
+/// A batch has failed because the disk is full. It has had no effect, and can be retried.
+pub(crate) struct NoSpace {
+    pub(crate) why: String,
+    /// The command that does not fit, once it has failed by itself.
+    pub(crate) command: Option<CommandName>,
+}
 
 /// How far a machine may go when it tries the image of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,11 +86,14 @@ pub(crate) struct Engine {
     lock: Option<Lock>,
     /// Whether a snapshot has yielded a record since this process opened the files.
     has_records: bool,
+    /// The indexes of the last batch that did not fit on the disk. Its commands are retried one at a time,
+    /// which takes less space, and shows which of them does not fit.
+    isolated: Range<u64>,
 }
 
 impl Engine {
     pub(crate) fn new(machine: Box<dyn AnyDiskMachine>) -> Engine {
-        Engine { machine, files: Files::default(), lock: None, has_records: false }
+        Engine { machine, files: Files::default(), lock: None, has_records: false, isolated: 0..0 }
     }
 
     pub(crate) fn files(&self) -> Files {
@@ -156,12 +174,20 @@ impl Engine {
         entries: &[(u64, Bytes)],
         period: Option<Duration>,
         triage: &Triage,
-    ) -> Outcome<Result<AppliedBatch, Postponed>> {
+    ) -> Outcome<Result<AppliedBatch, NoSpace>> {
+        let is_isolated = entries.first().is_some_and(|(index, _)| self.isolated.contains(index));
+        let entries = if is_isolated { &entries[..1] } else { entries };
         let batch = Batch::cut(entries, self.files.applied, period, triage)?;
         let apply = || catch(|| self.machine.apply(&mut batch.commands(), &batch.position.encode()));
         let replies = match batch.traced(triage, apply) {
             Ok(Ok(replies)) => replies,
-            Ok(Err(error)) if is_disk_full(&error) => return self.postpone(failed("apply")(error)).map(Err),
+            Ok(Err(error)) if is_disk_full(&error) => {
+                let Postponed(why) = self.postpone(failed("apply")(error))?;
+                if !is_isolated {
+                    self.isolated = self.files.applied.index..batch.position.index + 1;
+                }
+                return Ok(Err(NoSpace { why, command: batch.name_of_only_command() }));
+            }
             // Other binaries have applied that command, so it must not be skipped.
             Ok(Err(error)) if error.downcast_ref::<Undecodable>().is_some() => {
                 return Err(failed("apply")(error));

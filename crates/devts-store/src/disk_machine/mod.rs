@@ -194,7 +194,7 @@ pub trait DiskMachine: Send + 'static {
     /// Returns how many bytes the engine can add without growing its files. The default is 0.
     ///
     /// Implement it if the files do not shrink when data is removed. Otherwise a store whose volumes are
-    /// nearly full keeps refusing commands after a deletion. While space is tight, the store calls it after
+    /// nearly full keeps refusing commands after a deletion. Near the reserve, the store calls it after
     /// each batch, so it must be quick.
     fn reusable_bytes(&mut self) -> Result<u64> {
         Ok(0)

@@ -62,6 +62,8 @@ pub(crate) struct Vocabulary {
     /// The local names that are new or untried.
     novel: FieldSet,
     checksum: u32,
+    /// The [missing](Vocabulary::missing) names about which this process has warned.
+    reported: FieldSet,
 }
 
 impl Vocabulary {
@@ -72,8 +74,14 @@ impl Vocabulary {
         collect_names(&Layout::parse(&schema), "", &mut local);
         let established =
             stored.unwrap_or_else(|| Established { common: local.clone(), ..Established::default() });
-        let mut vocabulary =
-            Vocabulary { machine_type, local, established, novel: FieldSet::default(), checksum: 0 };
+        let mut vocabulary = Vocabulary {
+            machine_type,
+            local,
+            established,
+            novel: FieldSet::default(),
+            checksum: 0,
+            reported: FieldSet::default(),
+        };
         vocabulary.refresh();
         vocabulary
     }
@@ -91,6 +99,27 @@ impl Vocabulary {
     /// Returns a checksum of the established names, so that they are sent and saved only when they differ.
     pub(crate) fn checksum(&self) -> u32 {
         self.checksum
+    }
+
+    /// Returns the names that an applied command contained, that this binary does not have, and that have not
+    /// been reported yet.
+    pub(crate) fn missing(&self) -> FieldSet {
+        self.established.used.filtered(|name| !self.local.contains(name) && !self.reported.contains(name))
+    }
+
+    /// Returns those of the names that this binary has.
+    pub(crate) fn known_among(&self, names: &FieldSet) -> FieldSet {
+        names.filtered(|name| self.local.contains(name))
+    }
+
+    /// Takes the missing names that a peer has, and lists those that have not been reported yet.
+    pub(crate) fn report_missing(&mut self, of_peer: &FieldSet) -> Option<String> {
+        let unreported = of_peer.filtered(|name| !self.reported.contains(name));
+        unreported.iter().for_each(|name| self.reported.insert(name));
+        let paths = unreported.iter().map(|field| extend_path(field.parent, field.name));
+        paths
+            .map(|path| format!("`{}`", path.trim_start_matches('/')))
+            .reduce(|list, name| format!("{list}, {name}"))
     }
 
     pub(crate) fn has_new_names(&self) -> bool {

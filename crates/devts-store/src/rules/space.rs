@@ -5,9 +5,10 @@
 //! the commands in progress and later deletions. As the free space shrinks:
 //!
 //! 1. The leader lets fewer commands be in progress, so that they fit.
-//! 2. At twice the reserve, the node gives up its retained log, and keeps its journal small.
+//! 2. From twice the reserve, the node is *near* it. It gives up its retained log, and keeps its journal small.
 //! 3. At the reserve, the node is *short* of space. Once the voters that are not short form no quorum, the
 //!    store takes only the writes that remove data.
+//! 4. If a write fails nevertheless, the node's space is *exhausted*.
 
 use devts::rt::Space;
 use serde::{Deserialize, Serialize};
@@ -19,7 +20,7 @@ const MAX_RESERVE: u64 = 64 << 20;
 /// engine's own log and tables.
 const AMPLIFICATION: u64 = 4;
 
-/// How much space a node has, as it reports to its peers.
+/// The last two of these stages, which a node reports to its peers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Supply {
     #[default]
@@ -42,14 +43,14 @@ impl Budget {
         MAX_RESERVE.min(self.space.total / 4)
     }
 
-    /// The size of the commands that may be in progress, or in the journal, while space is tight.
-    fn step(self) -> u64 {
+    /// The size of the commands that may be in progress, or in the journal, however little space is left.
+    fn min_allowance(self) -> u64 {
         (self.reserve() / 16).max(1)
     }
 
-    /// Returns the limit for the journal and for unsynced commands, if space is tight.
-    pub(crate) fn tight_limit(self) -> Option<usize> {
-        (self.space.available <= 2 * self.reserve()).then_some(self.step() as usize)
+    /// Returns the limit for the journal and for unsynced commands, if the volume is near its reserve.
+    pub(crate) fn limit_near_reserve(self) -> Option<usize> {
+        (self.space.available <= 2 * self.reserve()).then_some(self.min_allowance() as usize)
     }
 
     /// The size of the commands that fit without touching the reserve.
@@ -60,7 +61,7 @@ impl Budget {
     /// Returns the size of the commands that a leader may have in progress, after it has `written` more
     /// bytes.
     pub(crate) fn allowance(self, written: u64) -> u64 {
-        self.surplus().saturating_sub(written).max(self.step())
+        self.surplus().saturating_sub(written).max(self.min_allowance())
     }
 
     /// Returns whether the volume must be measured again, after the node has `written` more bytes.
@@ -73,16 +74,16 @@ impl Budget {
     pub(crate) fn is_short(self, reusable: u64, was_short: bool) -> bool {
         let free = self.space.available.saturating_sub(self.backlog);
         // Without the margin, each checkpoint would end the shortage for a few commands.
-        let margin = if was_short { 2 * self.step() } else { 0 };
+        let margin = if was_short { 2 * self.min_allowance() } else { 0 };
         free.saturating_add(reusable) <= self.reserve() + margin || free < self.reserve() / 2 + margin
     }
 }
 
-/// Returns whether to replace a journal of `journal_len` bytes with a checkpoint while space is tight. That
+/// Returns whether to replace a journal of `journal_len` bytes with a checkpoint near the reserve. That
 /// has to free up clearly more space than it takes.
 pub(crate) fn is_checkpoint_worthwhile(budget: Budget, journal_len: usize, checkpoint_len: usize) -> bool {
     let fits = (checkpoint_len as u64) < budget.space.available;
-    fits && budget.tight_limit().is_some_and(|limit| journal_len > limit + 2 * checkpoint_len)
+    fits && budget.limit_near_reserve().is_some_and(|limit| journal_len > limit + 2 * checkpoint_len)
 }
 
 #[cfg(test)]

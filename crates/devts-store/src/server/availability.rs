@@ -1,4 +1,5 @@
-//! Reports when the store survives fewer failures than its settings and its number of nodes suggest.
+//! Reports when the store survives fewer failures than its settings and its number of nodes suggest, and
+//! other problems that need an operator.
 
 use super::Server;
 use super::common::Common;
@@ -23,8 +24,14 @@ const LOG_AFTER: Duration = Duration::from_secs(30);
 /// A period in which the store is less available than intended.
 #[derive(Debug)]
 pub(super) struct Shortfall {
-    since: Duration,
-    is_logged: bool,
+    next_log_line: Duration,
+    /// The last problem that was logged. Another one may have another remedy, so it is logged too.
+    logged: Option<String>,
+}
+
+/// Joins the problems that are present into one text.
+pub(super) fn join_problems(problems: impl IntoIterator<Item = Option<String>>) -> Option<String> {
+    problems.into_iter().flatten().reduce(|first, second| format!("{first}. Also, {second}"))
 }
 
 impl Member {
@@ -50,12 +57,16 @@ impl Member {
         let members = &self.known.members;
         let zones = Vec::from_iter(working.iter().map(|disk| members.zone(*disk)));
         let has_zones = present.iter().any(|disk| members.zone(*disk).is_some());
+        let problem = self
+            .oversized_command(common, cx.now())
+            .or_else(|| self.shortfall(working.len(), &broken, present.len(), cx))
+            .or_else(|| self.volume.problem().map(String::from))
+            .or_else(|| self.misplaced_vote(has_zones, cx));
+        // Without a quorum, this node is the stray one, and its shortfall mentions the other store.
+        let other_store = self.other_store().filter(|_| working.len() >= quorum);
         Availability {
             failures_tolerated: working.len().saturating_sub(quorum) as u64,
-            problem: self
-                .shortfall(working.len(), &broken, present.len(), cx)
-                .or_else(|| self.volume.problem().map(String::from))
-                .or_else(|| self.misplaced_vote(has_zones, cx)),
+            problem: join_problems([problem, other_store]),
             survives_zone_loss: has_zones.then(|| survives_zone_loss(&zones, quorum)),
         }
     }
@@ -91,6 +102,20 @@ impl Member {
             Some(_) => "Wait for the new instances to become voters".into(),
         };
         Some(format!("{working} of {voters} voters work, so {effect}. {remedy}"))
+    }
+
+    /// Describes the peers whose store has not superseded this one. This store keeps serving, or one stray
+    /// instance could stop it, but it may be an empty one that was founded by mistake.
+    fn other_store(&self) -> Option<String> {
+        let members = &self.known.members;
+        let peers = members.nodes().filter(|node| members.has_other_store(*node, self.replica.founders()));
+        let names = peers.filter_map(|node| members.disk(node)).map(|disk| members.name(disk));
+        let names = names.reduce(|first, second| format!("{first} and {second}"))?;
+        Some(format!(
+            "another store has a replica on {names}. If this store was founded after the loss of a volume, that \
+             replica may have the missing data: save it with `devts backup --stale` and its address, and run \
+             `devts restore --replace`. Otherwise stop that instance, or reset its store"
+        ))
     }
 
     /// Describes a voter that is set never to vote, or that has no zone in a store with zones.
@@ -131,7 +156,7 @@ impl Server {
         let is_degraded = availability.as_ref().is_none_or(|availability| availability.problem.is_some());
         let text = "how many more voters can fail before the store loses its quorum";
         cx.set_gauge("devts_store_failures_tolerated", text, tolerated);
-        let text = "1 if the store survives fewer failures than its settings and instances suggest";
+        let text = "1 if the store is less available than intended, or sees another store";
         cx.set_gauge("devts_store_degraded", text, is_degraded.into());
         let text = "1 if this replica is so much slower than its peers that it does not lead";
         cx.set_gauge(
@@ -150,15 +175,17 @@ impl Server {
             return;
         };
         let Some(problem) = availability.problem else {
-            if self.common.shortfall.take().is_some_and(|shortfall| shortfall.is_logged) {
+            if self.common.shortfall.take().is_some_and(|shortfall| shortfall.logged.is_some()) {
                 log_line(cx, Level::Info, LOG_TARGET, "the store is as available as intended again");
             }
             return;
         };
-        let shortfall = self.common.shortfall.get_or_insert(Shortfall { since: cx.now(), is_logged: false });
-        if cx.now() >= shortfall.since + LOG_AFTER && !std::mem::replace(&mut shortfall.is_logged, true) {
+        let next_log_line = cx.now() + LOG_AFTER;
+        let shortfall = self.common.shortfall.get_or_insert(Shortfall { next_log_line, logged: None });
+        if cx.now() >= shortfall.next_log_line && shortfall.logged.as_ref() != Some(&problem) {
             let text = format!("the store is less available than intended: {problem}");
             log_line(cx, Level::Warn, LOG_TARGET, text);
+            *shortfall = Shortfall { next_log_line, logged: Some(problem) };
         }
     }
 }

@@ -4,6 +4,7 @@ use super::abdication::Abdication;
 use super::announcement::Announcement;
 use super::common::Common;
 use super::context::Cx;
+use super::early_checkpoints::EarlyCheckpoints;
 use super::epoch::{Epoch, MemberTurn};
 use super::known::Known;
 use super::leader_feed::Contact;
@@ -56,6 +57,7 @@ pub(super) struct Member {
     pub(super) replication: Overlap,
     pub(super) retention: Retention,
     pub(super) volume: Volume,
+    pub(super) early_checkpoints: EarlyCheckpoints,
     /// Set while commands are being moved to a scratch file.
     pub(super) spilling: Busy,
 
@@ -104,7 +106,8 @@ impl Member {
             state_epoch: Epoch::default(),
             known,
             retention: Retention::new(retained, &replica),
-            volume: Volume::new(&replica),
+            volume: Volume::default(),
+            early_checkpoints: EarlyCheckpoints::new(&replica),
             replica,
             applying: Slices::default(),
             restart: Restart::default(),

@@ -20,6 +20,7 @@ pub(crate) mod consistency;
 pub(crate) mod context;
 pub(crate) mod disk_machine;
 pub(crate) mod diverged;
+mod early_checkpoints;
 mod election;
 mod epoch;
 mod founding;

@@ -164,7 +164,7 @@ impl Member {
     fn on_checkpoint_written(&mut self, stored: Result<(), io::Error>, common: &Common, cx: &Cx) {
         self.writes_checkpoint = false;
         let Err(error) = stored else { return self.retention.on_checkpoint(cx.now()) };
-        self.volume.on_checkpoint_failed(cx.now());
+        self.early_checkpoints.on_checkpoint_failed(cx.now());
         let text = format!("cannot write a checkpoint, so the store's journal keeps growing: {error}");
         warn_throttled(cx, LOG_TARGET, "checkpoint", text);
         if is_full(&error) {

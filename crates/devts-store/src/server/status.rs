@@ -1,6 +1,7 @@
 //! The server's status report and its gauges.
 
 use super::Server;
+use super::availability::join_problems;
 use super::context::Cx;
 use super::member::Member;
 use super::usage::report_map_usage;
@@ -70,11 +71,7 @@ impl Server {
                 self.common.excess(cx).map(|excess| excess.describe().into()),
                 member.why_slow().map(|why| format!("at {}, {why}", cx.address())),
             ];
-            let problem = problems
-                .into_iter()
-                .flatten()
-                .reduce(|alarm, shortfall| format!("{alarm}. Also, {shortfall}"));
-            Availability { problem, ..availability }
+            Availability { problem: join_problems(problems), ..availability }
         });
         let replica = Some(self.replica_status(cx));
         Status { leases: leases.collect(), availability, replica, ..self.status_without_leases(cx.now()) }
@@ -117,6 +114,8 @@ impl Server {
             absent_voters: absent_voters.into_iter().map(|disk| known.members.last_address(disk)).collect(),
             zone: cx.zone().map(String::from),
             never_votes: !cx.may_vote(),
+            is_abstaining_voter: known.rollback.is_abstaining()
+                && member.is_some_and(|member| member.replica.voters().voters.contains(&known.me)),
         }
     }
 

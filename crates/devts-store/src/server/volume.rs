@@ -4,9 +4,9 @@ use super::common::Common;
 use super::context::Cx;
 use super::host::condition::Hold;
 use super::member::Member;
+use crate::disk_machine::engine::CommandName;
 use crate::error::StoreError;
-use crate::raft::replica::Replica;
-use crate::rules::space::{Budget, Supply, is_checkpoint_worthwhile};
+use crate::rules::space::{Budget, Supply};
 use crate::support::logging::log_line;
 use devts::rt::Space;
 use devts::toolkit::{format_size, unblock_disk};
@@ -19,13 +19,11 @@ const LOG_TARGET: &str = "devts_nodes::store::server::disk";
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The size of the commands that a leader lets be in progress before its first measurement.
 const FIRST_ALLOWANCE: u64 = 256 << 10;
-/// How long no early checkpoint follows a failed one.
-const CHECKPOINT_PAUSE: Duration = Duration::from_secs(10);
 /// Commands wait this long before they are refused, because a sync and a checkpoint may free up enough space.
 const GRACE: Duration = Duration::from_secs(2);
 
 const STORE_IS_FULL: &str = "the store's volumes are nearly full, so it only serves reads and removes data. \
-    Delete data, or enlarge them";
+    Enlarge them, or delete data a little at a time";
 const NODE_IS_SHORT: &str = "the volume of a replica is nearly full. Free up space on it, or enlarge it";
 
 #[derive(Debug, Default)]
@@ -34,12 +32,6 @@ pub(super) struct Volume {
     budget: Option<Budget>,
     /// The bytes that were written to the journal since that measurement started.
     written: u64,
-    /// The size of the last checkpoint. After a failed one, this includes the records before it.
-    checkpoint_len: usize,
-    /// The size of the journal that the checkpoint in progress replaces.
-    replaced_len: usize,
-    /// Set after a failed checkpoint, which may have filled the volume for a moment.
-    checkpoints_paused_until: Option<Duration>,
     is_measured: bool,
     is_measuring: bool,
     next_measurement: Duration,
@@ -49,18 +41,8 @@ pub(super) struct Volume {
 }
 
 impl Volume {
-    pub(super) fn new(replica: &Replica) -> Volume {
-        Volume { checkpoint_len: replica.map().stored_len(), ..Volume::default() }
-    }
-
-    pub(super) fn on_checkpoint_started(&mut self, replica: &Replica) {
-        self.replaced_len = self.checkpoint_len + replica.bytes_since_checkpoint();
-        self.checkpoint_len = replica.map().stored_len();
-    }
-
-    pub(super) fn on_checkpoint_failed(&mut self, now: Duration) {
-        self.checkpoint_len = self.replaced_len;
-        self.checkpoints_paused_until = Some(now + CHECKPOINT_PAUSE);
+    pub(super) fn budget(&self) -> Option<Budget> {
+        self.budget
     }
 
     pub(super) fn on_write(&mut self, bytes: usize) {
@@ -105,18 +87,6 @@ impl Member {
         }
     }
 
-    /// Returns whether a checkpoint would free up space that is tight.
-    pub(super) fn needs_early_checkpoint(&self) -> bool {
-        let Member { volume, replica, .. } = self;
-        let is_worthwhile = |budget| {
-            let journal_len = volume.checkpoint_len + replica.bytes_since_checkpoint();
-            is_checkpoint_worthwhile(budget, journal_len, replica.map().stored_len())
-        };
-        !self.writes_checkpoint
-            && volume.checkpoints_paused_until.is_none()
-            && volume.budget.is_some_and(is_worthwhile)
-    }
-
     /// Starts a measurement if one is due.
     pub(super) fn measure_volume(&mut self, common: &Common, cx: &Cx) {
         let volume = &mut self.volume;
@@ -144,19 +114,20 @@ impl Member {
         volume.budget = budget;
         volume.is_measured = true;
         volume.is_measuring = false;
-        volume.checkpoints_paused_until.take_if(|until| cx.now() >= *until);
-        let tight_limit = budget.and_then(Budget::tight_limit);
+        self.early_checkpoints.end_pause_if_due(cx.now());
+        let limit_near_reserve = budget.and_then(Budget::limit_near_reserve);
         // The state machine changes the space too, and a shortage should end promptly.
-        volume.next_measurement = cx.now() + if tight_limit.is_some() { INTERVAL / 10 } else { INTERVAL };
+        volume.next_measurement =
+            cx.now() + if limit_near_reserve.is_some() { INTERVAL / 10 } else { INTERVAL };
         let short = budget.filter(|budget| budget.is_short(common.host.reusable_bytes(), volume.is_short));
-        common.host.set_tight_limit(tight_limit);
+        common.host.set_limit_near_reserve(limit_near_reserve);
         common.machine.set_short_of_space(short.is_some());
         if std::mem::replace(&mut volume.is_short, short.is_some()) != short.is_some() {
             log_shortage(short, cx);
             self.review_supplies(common, cx.now());
             self.review_progress(common, cx); // the peers must know before the reserve is used up
         }
-        if tight_limit.is_some() {
+        if limit_near_reserve.is_some() {
             self.give_up_retained_log("its volume has little free space", common, cx);
         }
     }
@@ -176,6 +147,20 @@ impl Member {
             |disk| self.is_voter_present(disk) && self.supply_of(disk, common, now) != Supply::Exhausted;
         self.is_quorum_present() && !self.replica.is_quorum(works)
     }
+
+    /// Describes a committed command that has stopped the store, because most voters have no space for it.
+    ///
+    /// Only an operator may skip it, because a replica that is away, or has a larger volume, may have applied it.
+    pub(super) fn oversized_command(&self, common: &Common, now: Duration) -> Option<String> {
+        let CommandName { id, index } =
+            common.host.oversized_command().filter(|_| self.is_quorum_exhausted(common, now))?;
+        Some(format!(
+            "the disks of most voters are full, so the store cannot get past command {index}. Free up space, or \
+             enlarge the volumes. If that is impossible and no instance has applied this command, give it up: \
+             restart every instance with DEVTS_SKIP={}. In code, that is `skip_commands`",
+            common.machine.triage.skips.setting_with(id)
+        ))
+    }
 }
 
 fn log_shortage(short: Option<Budget>, cx: &Cx) {
@@ -184,7 +169,8 @@ fn log_shortage(short: Option<Budget>, cx: &Cx) {
     };
     let text = format!(
         "the store's volume is nearly full: {} are free, and the reserve is {}. While that holds for most \
-         voters, the store only serves reads and removes data. Delete data, or enlarge the volume",
+         voters, the store only serves reads and removes data. Enlarge the volume, or delete data a little at \
+         a time, because a deletion needs space too",
         format_size(budget.space.available as usize),
         format_size(budget.reserve() as usize)
     );

@@ -28,7 +28,7 @@ pub struct Status {
     /// Whether the node is the leader and has a responsive quorum, so that writes can succeed. If a cluster
     /// contains two stores of one kind, only one of them has such a node.
     pub leads: bool,
-    /// Whether the node is a voter.
+    /// Whether the node is a voter, and does not abstain because its disk is an old copy.
     pub votes: bool,
     /// The number of voters. 0 if the node has not joined a store yet, or its disk is failing.
     pub voters: u64,
@@ -86,6 +86,8 @@ pub struct ReplicaStatus {
     pub zone: Option<String>,
     /// Whether the node is set [never to vote](devts::Builder::vote).
     pub never_votes: bool,
+    /// Whether the node counts among the voters, although [`Status::votes`] is false.
+    pub(crate) is_abstaining_voter: bool,
 }
 
 /// How many failures a store survives. See [`Status::availability`].
@@ -96,7 +98,7 @@ pub struct Availability {
     /// How many more voters can fail before the store loses its quorum.
     pub failures_tolerated: u64,
     /// If that is less than `expect` and the number of instances suggest: the cause, and what to do about it.
-    /// It also reports replicas whose states differ or cannot be compared.
+    /// It also reports replicas whose states differ or cannot be compared, and peers that have another store.
     pub problem: Option<String>,
     /// Whether the store keeps its quorum if any one [zone](devts::Builder::zone) is lost. `None` if no voter
     /// or spare has a zone.

@@ -252,7 +252,7 @@ impl ReplicaOverview {
             node: Some(member.id),
             address: Some(member.address),
             zone: replica.zone.clone(),
-            role: match (leads, status.votes, status.voters) {
+            role: match (leads, status.votes || replica.is_abstaining_voter, status.voters) {
                 (true, ..) => Role::Leader,
                 (_, true, _) => Role::Voter,
                 (.., 0) => Role::None,

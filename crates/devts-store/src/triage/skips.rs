@@ -39,7 +39,7 @@ impl Skips {
 
     /// Returns the value of `DEVTS_SKIP` that also skips this command. It keeps the present ids, because a
     /// node can fail again before it has persisted that it has skipped them.
-    pub(super) fn setting_with(&self, id: u64) -> String {
+    pub(crate) fn setting_with(&self, id: u64) -> String {
         let lists = lock(&self.lists);
         Vec::from_iter(lists.requested.iter().chain([&id]).map(|id| format!("{id:016x}"))).join(",")
     }

@@ -8,6 +8,7 @@ use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{Disk, Faults, Run, Shared, Sim, seeds};
 use devts_nodes::backup::Backups;
+use devts_store::internal::{Role, StoreOverview, status_within};
 use devts_store::{RemoteStore, Store, StoreHandle, status};
 use std::time::Duration;
 
@@ -155,6 +156,8 @@ fn voter_on_an_old_copy_does_not_help_to_elect_a_lagging_node() {
             let node = run.node(restored).expect("the node is running");
             let voters = status(&node).await.into_iter().filter(|(_, status)| status.as_ref().unwrap().votes);
             assert_eq!(voters.count(), 1);
+            let overviews = StoreOverview::of_all(&status_within(&node, Duration::from_secs(2)).await);
+            assert_eq!(Vec::from_iter(overviews[0].replicas.iter().map(|row| row.role)), [Role::Voter; 3]);
             run.start(leads);
             run.sleep(Duration::from_secs(10)).await;
             assert_eq!(get(&run, restored).await?, "newest");

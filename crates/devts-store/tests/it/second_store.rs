@@ -1,7 +1,10 @@
-//! Tests that a store which has yielded to another one never serves its own data again by itself.
+//! Tests that a store which has yielded to another one never serves its own data again by itself, and that
+//! a store reports another one to which it does not yield.
 
 use crate::hosts::{SECOND, start_all, with_hosts};
-use crate::mixed_versions::Stock;
+use crate::logs;
+use crate::mixed_versions::{Order, Stock};
+use crate::placement::{NEVER, own_status, start_with};
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{self, Fault, Shared};
@@ -110,6 +113,39 @@ fn superseded_store_does_not_overtake_an_idle_one_by_restarting() {
         }
         assert_eq!(second.get("key").await, Err(StoreError::NoMajority));
         assert_eq!(real.get("key").await?.unwrap().value, "real");
+        Ok(())
+    });
+}
+
+#[test]
+fn store_that_was_founded_after_the_loss_of_a_volume_reports_the_replica_of_its_predecessor() {
+    with_hosts(4, async |world, hosts| {
+        logs::capture();
+        start_with::<Stock>(&hosts[0], "", 1, "store").await?;
+        let replica = start_with::<Stock>(&hosts[1], NEVER, 1, "store").await?;
+        replica.apply(Order::Tea(5)).await?;
+        world.apply(&Fault::power_off(hosts[0].id()))?;
+        world.apply(&Fault::partition(hosts[0].id(), hosts[1].id()))?;
+        world.sleep(60 * SECOND).await;
+        let voter = start_with::<Stock>(&hosts[0].start(), "", 1, "empty").await?;
+        world.sleep(5 * SECOND).await;
+        world.apply(&Fault::Heal)?;
+        world.sleep(100 * SECOND).await;
+        assert_eq!(voter.apply(Order::Tea(1)).await?, 1, "a stray instance must not stop the store");
+
+        let problem = own_status(&voter).await.availability.unwrap().problem.unwrap_or_default();
+        let address = replica.node().address().to_string();
+        assert!(problem.contains("another store") && problem.contains(&address), "{problem}");
+        assert_eq!(logs::count(&problem), 1);
+        let gauges = voter.node().stats().await?.gauges;
+        assert_eq!(gauges.iter().find(|gauge| gauge.name == "devts_store_degraded").unwrap().value, 1);
+
+        // This is the remedy that the problem names.
+        let backups = Backups::new(replica.node());
+        backups.replace(&backups.take_stale().await?).await?;
+        assert_eq!(voter.apply(Order::Tea(1)).await?, 6);
+        world.sleep(5 * SECOND).await;
+        assert_eq!(own_status(&voter).await.availability.unwrap().problem, None);
         Ok(())
     });
 }

@@ -1,8 +1,9 @@
 //! Passes committed commands to a disk machine, syncs it, and wakes the callers that wait for it.
 
 use super::Worker;
+use super::space::FullDisk;
 use crate::disk_machine::backlog::Backlog;
-use crate::disk_machine::engine::{AppliedBatch, Engine, Postponed};
+use crate::disk_machine::engine::{AppliedBatch, Engine, NoSpace};
 use crate::error::StoreError;
 use crate::machine::running::RunningMachine;
 use crate::raft::replica::{Applied, Effect, Replica};
@@ -111,7 +112,7 @@ impl Worker {
             due.remove().into_iter().for_each(|waiter| _ = waiter.send(Ok(applied.index)));
         }
         machine.set_time(applied.time);
-        let is_paused = self.full_disk_retry.is_some_and(|retry| cx.now() < retry);
+        let is_paused = self.full_disk.as_ref().is_some_and(|full| cx.now() < full.retry_at);
         if self.jobs.is_idle() && !is_paused && !self.is_gathering(replica, machine, cx) {
             self.start_next_job(&machine.triage, cx);
         }
@@ -147,8 +148,8 @@ impl Worker {
 
     fn start_next_job(&mut self, triage: &Triage, cx: &Cx) {
         // A failed sync would stop the node, so none is attempted on a disk that is known to be full.
-        let may_sync = self.files.synced != self.files.applied && self.full_disk_retry.is_none();
-        let sync_bytes = self.tight.as_ref().map_or(SYNC_BYTES, |tight| tight.sync_bytes);
+        let may_sync = self.files.synced != self.files.applied && self.full_disk.is_none();
+        let sync_bytes = self.near_reserve.as_ref().map_or(SYNC_BYTES, |near| near.sync_bytes);
         if self.must_measure_files() {
             self.measure_files(cx);
         } else if may_sync && (cx.now() >= self.next_sync || self.unsynced_bytes >= sync_bytes) {
@@ -169,7 +170,7 @@ impl Worker {
                 server.common.record_work(commands, cx.now() - started);
             });
         } else {
-            self.full_disk_retry = None; // a snapshot may have replaced the commands that did not fit
+            self.full_disk = None; // a snapshot may have replaced the commands that did not fit
             if self.is_verified {
                 self.sample_if_idle(cx);
             }
@@ -201,18 +202,18 @@ impl Server {
         }
     }
 
-    fn on_batch_applied(&mut self, applied: Result<AppliedBatch, Postponed>, cx: &Cx) {
+    fn on_batch_applied(&mut self, applied: Result<AppliedBatch, NoSpace>, cx: &Cx) {
         let worker = self.common.host.worker();
         match applied {
             Ok(AppliedBatch { replies, bytes, starts_period }) => {
-                worker.full_disk_retry = None;
+                worker.full_disk = None;
                 worker.unsynced_bytes += bytes;
                 worker.sample_after_batch(bytes, starts_period, cx);
                 replies.into_iter().for_each(|(id, reply)| self.common.machine.callers.on_applied(id, reply));
             }
-            Err(Postponed(why)) => {
+            Err(NoSpace { why, command }) => {
                 worker.sampler.on_disk_full(cx);
-                if worker.full_disk_retry.replace(cx.now() + FULL_RETRY).is_none() {
+                if worker.full_disk.replace(FullDisk { retry_at: cx.now() + FULL_RETRY, command }).is_none() {
                     let text = format!("the state machine's disk is full, waiting for free space: {why}");
                     log_line(cx, Level::Error, LOG_TARGET, text);
                 }

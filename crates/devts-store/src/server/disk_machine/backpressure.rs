@@ -30,7 +30,7 @@ impl Server {
 
 impl Worker {
     pub(in crate::server) fn is_disk_full(&self) -> bool {
-        self.full_disk_retry.is_some()
+        self.full_disk.is_some()
     }
 
     pub(in crate::server) fn backlog_bytes(&self) -> usize {

@@ -45,7 +45,7 @@ use futures_channel::oneshot::Sender;
 use jobs::Jobs;
 use leadership::SnapshotFailures;
 use sampling::Sampler;
-use space::Tight;
+use space::{FullDisk, NearReserve};
 use std::collections::BTreeMap;
 use std::sync::Weak;
 use std::time::Duration;
@@ -65,9 +65,8 @@ pub(super) struct Worker {
     /// The size of the commands that were applied since the last sync.
     unsynced_bytes: usize,
     next_sync: Duration,
-    /// When to retry, while the machine's disk is full.
-    full_disk_retry: Option<Duration>,
-    tight: Option<Tight>,
+    full_disk: Option<FullDisk>,
+    near_reserve: Option<NearReserve>,
     /// The local callers that wait for the machine, by the index of the command that they need.
     waiters: BTreeMap<u64, Vec<Sender<Result<u64, StoreError>>>>,
     /// When a follower that refuses entries next responds to its leader.

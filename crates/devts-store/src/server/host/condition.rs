@@ -1,6 +1,7 @@
 //! What a [`Host`] reports: whether it takes more commands, its problems, its limits and its gauges.
 
 use super::{Host, Kind};
+use crate::disk_machine::engine::CommandName;
 use crate::error::StoreError;
 use crate::machine::compaction;
 use crate::machine::erased::MachineType;
@@ -99,16 +100,21 @@ impl Host {
         self.disk().map_or(0, Worker::reusable_bytes)
     }
 
-    /// Takes the limit for unsynced commands while space is tight.
-    pub(in crate::server) fn set_tight_limit(&mut self, limit: Option<usize>) {
+    /// Takes the limit for unsynced commands while the volume is near its reserve.
+    pub(in crate::server) fn set_limit_near_reserve(&mut self, limit: Option<usize>) {
         if let Some(worker) = self.disk_mut() {
-            worker.set_tight_limit(limit);
+            worker.set_limit_near_reserve(limit);
         }
     }
 
     /// Returns whether the machine's own disk is full, which need not be that of the journal.
     pub(in crate::server) fn is_disk_full(&self) -> bool {
         self.disk().is_some_and(Worker::is_disk_full)
+    }
+
+    /// Returns the committed command for which that disk has no space.
+    pub(in crate::server) fn oversized_command(&self) -> Option<CommandName> {
+        self.disk()?.oversized_command()
     }
 
     pub(in crate::server) fn is_far_behind(&self, now: Duration) -> bool {

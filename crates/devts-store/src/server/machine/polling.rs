@@ -2,6 +2,7 @@
 
 use crate::machine::clock::Reading;
 use crate::machine::digest::Digest;
+use crate::machine::fields::FieldSet;
 use crate::machine::samples::Sample;
 use crate::machine::vocabulary::Established;
 use crate::rules::health::{Measurements, Writes};
@@ -11,19 +12,23 @@ use crate::server::context::Cx;
 use crate::server::member::Member;
 use crate::server::phase::Fault;
 use crate::storage::record::DiskId;
+use crate::support::logging::log_line;
 use bytes::Bytes;
 use devts::membership::Life;
 use devts::{Cluster, Event, NodeId};
 use futures_util::future::join_all;
+use log::Level;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
+
+const LOG_TARGET: &str = "devts_nodes::store::server::machine::polling";
 
 /// How long a node waits for the responses.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Queries a node about its state machine. CBOR has named fields, which keeps the request compatible across
 /// releases.
-#[derive(Debug, Serialize, Deserialize, Event)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, Event)]
 #[event("raft-store.program", codec = "cbor", reply = MachineInfo, background)]
 pub(crate) struct MachineInfoRequest {
     /// The command index for which a sample is requested.
@@ -34,6 +39,9 @@ pub(crate) struct MachineInfoRequest {
     /// The checksum of the sender's established names, if it wants to know those of the receiver.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     established: Option<u32>,
+    /// The names in applied commands that the sender's binary does not have.
+    #[serde(default, skip_serializing_if = "FieldSet::is_empty")]
+    missing: FieldSet,
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,6 +75,9 @@ pub(crate) struct MachineInfo {
     /// The failed disks that the node expects back, and for how much longer.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     expected_back: Vec<(DiskId, Duration)>,
+    /// Those of the request's missing names that the node's binary has.
+    #[serde(skip_serializing_if = "FieldSet::is_empty")]
+    known_names: FieldSet,
 }
 
 impl MachineInfo {
@@ -112,6 +123,7 @@ impl MachineInfoRequest {
             wall: cx.wall(),
             established: differs.then(|| known.vocabulary.established().clone()),
             expected_back: known.upgrade.expected_back(cx.now()).collect(),
+            known_names: known.vocabulary.known_among(&self.missing),
             can_fire: self.due_commands.iter().all(|command| common.machine_type.can_decode(command)),
         }
     }
@@ -127,7 +139,7 @@ pub(super) async fn confirm(
     timeout: Duration,
 ) -> Result<Vec<NodeId>, NodeId> {
     let query = |peer: &Life| {
-        let request = MachineInfoRequest { index: 0, due_commands: commands.to_vec(), established: None };
+        let request = MachineInfoRequest { due_commands: commands.to_vec(), ..MachineInfoRequest::default() };
         node.request(peer.node, request).timeout(timeout)
     };
     let responses = join_all(peers.iter().map(query)).await;
@@ -160,12 +172,19 @@ impl Server {
             |disk| voters.voters.contains(&disk) || (disks.contains(&disk) && !member.is_non_voter(disk));
         common.clocks.retain(counts);
         common.clocks.ignores_own = member.is_non_voter(member.known.me);
-        let established = Some(member.known.vocabulary.checksum());
+        let vocabulary = &member.known.vocabulary;
+        let established = Some(vocabulary.checksum());
+        let request = MachineInfoRequest {
+            index,
+            due_commands: Vec::new(),
+            established,
+            missing: vocabulary.missing(),
+        };
         let (non_voters, others): (Vec<_>, Vec<_>) =
             member.peer_processes(cx).into_iter().partition(|(disk, _)| member.is_non_voter(*disk));
         // Commands wait for the clocks and schemas of voters and spares. Non-voters are polled afterwards, so
         // that a slow one does not delay those responses.
-        let poll = |peers| poll(Cluster::clone(cx), peers, index, established);
+        let poll = |peers| poll(Cluster::clone(cx), peers, request.clone());
         let of_non_voters = (!non_voters.is_empty()).then(|| poll(non_voters));
         let polled = Vec::from_iter(others.iter().map(|(disk, _)| *disk));
         polled.iter().for_each(|disk| common.clocks.on_requested(*disk));
@@ -186,16 +205,10 @@ impl Server {
 }
 
 /// Returns the responses that arrive in time.
-async fn poll(
-    node: Cluster,
-    peers: Vec<(DiskId, Life)>,
-    index: u64,
-    established: Option<u32>,
-) -> Vec<Response> {
+async fn poll(node: Cluster, peers: Vec<(DiskId, Life)>, request: MachineInfoRequest) -> Vec<Response> {
     let query = async |(disk, life): (DiskId, Life)| {
         let requested = node.now();
-        let request = MachineInfoRequest { index, due_commands: Vec::new(), established };
-        let info = node.request(life.node, request).timeout(TIMEOUT).await.ok()?;
+        let info = node.request(life.node, request.clone()).timeout(TIMEOUT).await.ok()?;
         Some(Response { disk, life, info, requested, received: node.now() })
     };
     join_all(peers.into_iter().map(query)).await.into_iter().flatten().collect()
@@ -243,6 +256,16 @@ impl Member {
         }
         if let Some(established) = info.established.take() {
             known.vocabulary.merge(established, has_other_commands);
+        }
+        // The node cannot stop instead, because a release may remove a command.
+        if let Some(names) = known.vocabulary.report_missing(&info.known_names) {
+            let text = format!(
+                "this binary does not know {names}, which the store has applied in a command, and which {} knows. \
+                 Unless this release has removed that from its commands, it is older than the data, and may \
+                 misread it: deploy the newer release here",
+                known.members.name(disk)
+            );
+            log_line(cx, Level::Warn, LOG_TARGET, text);
         }
         // Counting from the request keeps the nodes from extending each other's deadlines.
         for (failed, remaining) in &info.expected_back {

@@ -48,9 +48,6 @@ pub struct Survey {
     pub progress: Option<u64>,
     /// How many bytes of that state the node has received, or later installed, and how many there are.
     pub transfer: Option<(u64, Option<u64>)>,
-    /// Always `true`. A restore that 0.1.3 coordinates gives a [`Trial`](crate::disk_machine::engine::Trial)
-    /// only to a node that sets this field.
-    pub knows_trials: bool,
     pub is_superseded: bool,
     /// See [`Reinstate`](crate::server::second_store::Reinstate).
     pub reinstatements: u32,
@@ -82,7 +79,6 @@ impl Server {
                 .map(|transfer| transfer.activity())
                 .or_else(|| self.loading_progress(has_entries)),
             transfer: transfer.map(|transfer| transfer.progress()),
-            knows_trials: true,
             is_superseded: self.is_superseded(),
             reinstatements: self.phase.known().reinstatements,
             ..Survey::default()

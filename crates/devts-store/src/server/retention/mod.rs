@@ -160,7 +160,7 @@ impl Member {
     /// Returns the state for a checkpoint that follows the write which has just begun.
     pub(super) fn begin_checkpoint(&mut self, common: &Common) -> DurableState {
         let limits = common.host.log_limits(common.machine_type, &self.replica);
-        self.volume.on_checkpoint_started(&self.replica);
+        self.early_checkpoints.on_checkpoint_started(&self.replica);
         self.replica.checkpoint(self.retention.next_after(&limits, &self.replica))
     }
 

@@ -178,7 +178,9 @@ fn store_on_full_volumes_refuses_at_once_and_reports_it_until_they_grow() {
         deleted?;
         let reason = nodes[2].process.ready().unwrap_err().to_string();
         assert!(reason.contains("nearly full"), "{reason}");
+        assert!(reason.contains("a little at a time"), "{reason}");
         assert!(logs::count("nearly full") >= 3);
+        assert_eq!(logs::count("a little at a time"), logs::count("nearly full"));
 
         hosts.iter().for_each(|host| host.disk().set_capacity(None));
         world.sleep(3 * SECOND).await;

@@ -11,6 +11,8 @@ mod full_volumes;
 mod imports;
 pub(crate) mod ledger;
 mod limits;
+mod old_binaries;
+mod oversized_commands;
 mod resuming;
 mod rollbacks;
 mod slowness;
