@@ -604,23 +604,23 @@ fn warnings_of(node: &Cluster, text: &str) -> usize {
 fn node_warns_if_it_starts_from_nothing_although_bootstrap_is_forbidden() {
     capture_log();
     let world = devts_sim::World::new(71);
-    let start = async |host: &str, directory: &str, may_bootstrap: bool| {
-        let runtime: common::ArcRuntime = Arc::new(world.machine(host));
-        let node = ledger(&runtime, "n1:4000").bind(4000).data(directory).bootstrap(may_bootstrap);
+    let [n1, n2] = ["n1", "n2"].map(|name| Arc::new(world.machine(name)) as common::ArcRuntime);
+    let start = async |runtime: &common::ArcRuntime, directory: &str, may_bootstrap: bool| {
+        let node = ledger(runtime, "n1:4000").bind(4000).data(directory).bootstrap(may_bootstrap);
         let node = node.await.unwrap();
         world.sleep(Duration::from_secs(1)).await;
         (warnings_of(&node, "starting with an empty state"), node)
     };
     let outcome = world.block_on(async {
-        let (warnings, first) = start("n1", "kept", true).await;
+        let (warnings, first) = start(&n1, "kept", true).await;
         assert_eq!(warnings, 0, "this may be the first start");
         first.stop().await.unwrap();
-        let (warnings, restarted) = start("n1", "kept", false).await;
+        let (warnings, restarted) = start(&n1, "kept", false).await;
         assert_eq!(warnings, 0, "the node has its directory, although there has been no event");
-        let (warnings, joiner) = start("n2", "new", false).await;
+        let (warnings, joiner) = start(&n2, "new", false).await;
         assert_eq!(warnings, 0, "the node has the state of its peer");
         common::stop([joiner, restarted]).await;
-        assert_eq!(start("n1", "lost", false).await.0, 1);
+        assert_eq!(start(&n1, "lost", false).await.0, 1);
     });
     outcome.unwrap();
 }
