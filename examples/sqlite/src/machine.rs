@@ -68,6 +68,9 @@ impl DiskMachine for Sqlite {
         self.writer.set_spilling(false)?;
         let replies = on_large_stack(|| self.commit(&batch, position, PageLimit::PerRequest));
         self.writer.set_spilling(true)?;
+        if replies.as_ref().is_err_and(is_full) {
+            truncate_log(&self.writer.connection);
+        }
         replies.map_err(retry_if_full)
     }
 
@@ -220,7 +223,14 @@ fn open_writer(files: &Files) -> Result<Session> {
     if connection.prepare("SELECT 1 FROM sqlite_dbpage").is_err() {
         return Err(Error::msg("cannot read pages: build with LIBSQLITE3_FLAGS=SQLITE_ENABLE_DBPAGE_VTAB"));
     }
+    truncate_log(&connection);
     Session::writer(connection)
+}
+
+/// Frees the space that a failed transaction has left in the write-ahead log, because the Raft log needs it.
+/// If that fails, a later `sync` shrinks the file.
+fn truncate_log(connection: &Connection) {
+    _ = connection.pragma_update(None, "wal_checkpoint", "TRUNCATE");
 }
 
 fn position(connection: &Connection) -> Result<Option<Vec<u8>>> {
