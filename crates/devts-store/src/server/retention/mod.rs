@@ -158,7 +158,7 @@ impl Member {
 
     /// Returns the state for a checkpoint that follows the write which has just begun.
     pub(super) fn begin_checkpoint(&mut self, limits: &Limits) -> DurableState {
-        self.volume.on_checkpoint_started(&self.replica);
+        self.early_checkpoints.on_checkpoint_started(&self.replica);
         self.replica.checkpoint(self.retention.next_after(limits, &self.replica))
     }
 
