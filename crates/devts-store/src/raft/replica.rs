@@ -354,15 +354,9 @@ impl Replica {
         let from = noraft::NodeId::new(packet.from);
         let term = Term::new(packet.term);
         let message = match packet.body {
-            // The core compares whole logs, which is too strict for a replica without a vote.
-            Body::RequestVote { last } if last >= self.required_of_candidate() => {
-                Message::RequestVoteCall { from, term, last_position: to_core(last.max(self.last())) }
-            }
-            // A removed voter is not sent the entry that removes it, and keeps campaigning. It does not get
-            // this vote, and its term would depose the leader.
-            Body::RequestVote { .. } if !self.is_voter(packet.from) => return Ok(None),
+            Body::RequestVote { last } if self.ignores_candidate(packet.from, last) => return Ok(None),
             Body::RequestVote { last } => {
-                Message::RequestVoteCall { from, term, last_position: to_core(last) }
+                Message::RequestVoteCall { from, term, last_position: to_core(self.log_end_for_core(last)) }
             }
             Body::RequestVoteResponse { granted } => {
                 Message::RequestVoteReply { from, term, vote_granted: granted }
@@ -439,6 +433,8 @@ impl Replica {
     }
 
     /// Proposes a configuration change. Returns `false` if it cannot start now.
+    ///
+    /// The previous change of voters must be [committed](Replica::are_voters_stable), which the core does not check.
     pub(crate) fn propose_config(&mut self, voters: &Configuration) -> bool {
         self.drain();
         let begun = !self.raft.propose_config(to_config(voters)).is_invalid();

@@ -8,7 +8,7 @@ pub(crate) const HEARTBEAT: Duration = Duration::from_millis(200);
 /// The minimum election timeout. The actual timeout is randomized between this and twice as much.
 pub(crate) const ELECTION: Duration = Duration::from_secs(1);
 
-/// How many times in a row a node defers to a peer with a more recent log. It is limited because that peer
+/// How many times in a row a node defers to a better candidate. It is limited because that candidate
 /// may never campaign.
 const MAX_YIELDED: u32 = 3;
 
@@ -34,7 +34,7 @@ pub(crate) fn extra_time(bytes: usize) -> Duration {
 pub(crate) struct ElectionTimer {
     /// When the next election starts, or the leader's next heartbeat is due.
     deadline: Duration,
-    /// How many elections in a row this node has left to a peer with a more recent log.
+    /// How many elections in a row this node has left to a better candidate.
     yielded: u32,
     /// When the Raft core last reset the timer, as it does for each message of a leader.
     heard_at: Duration,
@@ -62,9 +62,9 @@ impl ElectionTimer {
         now < self.heard_at + MAX_TRANSFER
     }
 
-    /// Returns whether this node should campaign now, given whether a peer has a more recent log.
-    pub(crate) fn should_campaign(&mut self, is_behind: bool) -> bool {
-        self.yielded = if is_behind { (self.yielded + 1) % (MAX_YIELDED + 1) } else { 0 };
+    /// Returns whether this node should campaign now, given whether a peer knows a better candidate.
+    pub(crate) fn should_campaign(&mut self, has_better_candidate: bool) -> bool {
+        self.yielded = if has_better_candidate { (self.yielded + 1) % (MAX_YIELDED + 1) } else { 0 };
         self.yielded == 0
     }
 }

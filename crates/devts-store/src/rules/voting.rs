@@ -7,7 +7,8 @@
 //! If a peer or the disk's own notes remember more than its log holds, the node abstains until it has caught
 //! up with a leader. It keeps its data and its disk id, because all voters may have been restored from images
 //! of different ages. For that case there is one exception: once all voters are present, the node supports
-//! the most recent log.
+//! the most recent log. If that belongs to a node that cannot campaign, an operator has to recover the store,
+//! because the disk cannot tell whether the further entries are among those that it has acknowledged.
 
 use crate::storage::progress::{OwnProgress, Progress};
 use crate::storage::record::{DiskId, Position};

@@ -93,7 +93,7 @@ fn voters_that_stop_together_under_load_and_lose_their_leader_elect_another_one(
         let spares = [hosts[2].id(), hosts[3].id()];
         world.apply(&Fault::slow([hosts[0].id(), hosts[1].id()], spares, 20 * MILLISECOND))?;
 
-        let write = async |number| {
+        let write = async |number: u32| {
             world.sleep(number * 5 * MILLISECOND).await;
             old[0].put("load", "").await
         };
