@@ -29,6 +29,8 @@ enum Code {
     Changed = 6,
     Degraded = 7,
     Unavailable = 8,
+    /// What a shell reports for a process that Ctrl-C has terminated.
+    Interrupted = 130,
 }
 
 /// An error message together with the exit code to return.
@@ -71,6 +73,10 @@ impl Failure {
 
     pub(crate) fn unavailable(text: impl Display) -> Failure {
         Failure::new(Code::Unavailable, text)
+    }
+
+    pub(crate) fn interrupted(text: impl Display) -> Failure {
+        Failure::new(Code::Interrupted, text)
     }
 
     /// Returns the failure that ends a command silently because stdout was closed.

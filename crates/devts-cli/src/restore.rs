@@ -95,7 +95,7 @@ impl Restore {
         };
         // A signal drops the restore instead of terminating the process, so that it reports what is left.
         let restored = match select(pin!(devts::ctrl_c()), pin!(restore)).await {
-            Either::Left(_) => Err(Failure::other("interrupted before the restore was complete")),
+            Either::Left(_) => Err(Failure::interrupted("interrupted before the restore was complete")),
             Either::Right((restored, _)) => {
                 restored.map_err(|error| explain(error).context("cannot restore the backup"))
             }

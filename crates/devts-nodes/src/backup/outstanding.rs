@@ -9,11 +9,12 @@ pub(super) struct Outstanding<'a> {
     /// In the order in which they are restored.
     kinds: Vec<String>,
     completed: usize,
+    overwrites: bool,
 }
 
 impl Outstanding<'_> {
-    pub(super) fn new(client: &Backups, kinds: Vec<String>) -> Outstanding<'_> {
-        Outstanding { client, kinds, completed: 0 }
+    pub(super) fn new(client: &Backups, kinds: Vec<String>, overwrites: bool) -> Outstanding<'_> {
+        Outstanding { client, kinds, completed: 0, overwrites }
     }
 
     pub(super) fn complete_next(&mut self) {
@@ -25,9 +26,15 @@ impl Drop for Outstanding<'_> {
     fn drop(&mut self) {
         let (restored, left) = self.kinds.split_at(self.completed);
         let Some((current, unchanged)) = left.split_first() else { return };
+        let cost = match self.overwrites {
+            true => "",
+            false => {
+                ". That also overwrites the data that this run has kept, unless `--via` selects one part at a time"
+            }
+        };
         self.client.warn(&format!(
             "the restore is incomplete. Restored: {}. Possibly restored in part: `{current}`. Unchanged: {}. To \
-             complete it, repeat it with `--replace`, which is `Backups::replace` in code",
+             complete it, repeat it with `--replace`, which is `Backups::replace` in code{cost}",
             list(restored),
             list(unchanged)
         ));

@@ -122,6 +122,7 @@ impl<'a> Replacement<'a> {
 
     /// Replaces the store, and waits until the new store has a leader.
     pub(super) async fn complete(mut self) -> Result<(), BackupError> {
+        self.client.renew(&self.uploaded).await?;
         let targets = std::mem::take(&mut self.targets);
         self.replace_all(targets, self.uploaded.clone()).await?;
         self.wait_for_leader().await

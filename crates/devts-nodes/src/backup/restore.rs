@@ -149,40 +149,40 @@ impl Backups {
         overwrite: bool,
     ) -> ErasedFuture<'a, Result<Restored, BackupError>> {
         ErasedFuture::new(async move {
-            let parts = self.prepare_parts(backup, overwrite).await?;
-            let mut installations = self.check_cluster(&parts, overwrite).await?;
-            let mut stores = self.prepare_stores(&parts.stores).await?;
-            if !stores.is_empty() {
+            let parts = self.read_parts(backup, overwrite).await?;
+            let kinds = parts.kinds();
+            let Parts { mut states, maps, stores, skipped } = parts;
+            let mut installations = self.check_cluster(&mut states, &maps, &stores, overwrite).await?;
+            let mut replacements = self.prepare_stores(&stores).await?;
+            let uploads = uploads_of(&replacements);
+            if !uploads.is_empty() {
                 // The uploads and the trials can take hours, in which nodes stop or receive data.
-                installations =
-                    self.keep_uploads(&uploads_of(&stores), self.check_cluster(&parts, overwrite)).await?;
+                let check = self.check_cluster(&mut states, &maps, &stores, overwrite);
+                installations = self.keep_uploads(&uploads, check).await?;
             }
 
-            let kinds = parts.kinds();
-            let mut outstanding = Outstanding::new(self, kinds.clone());
-            let mut restored = Restored { kinds, skipped: parts.skipped, ..Restored::default() };
-            for (state, installation) in parts.states.into_iter().zip(installations) {
+            let mut outstanding = Outstanding::new(self, kinds.clone(), overwrite);
+            let mut restored = Restored { kinds, skipped, ..Restored::default() };
+            for (state, installation) in states.into_iter().zip(installations) {
                 restored.merged.extend(installation.is_merge().then(|| state.kind.clone()));
-                self.keep_uploads(&uploads_of(&stores), self.restore_state(state, installation)).await?;
+                self.try_to_keep_uploads(&uploads, self.restore_state(state, installation)).await?;
                 outstanding.complete_next();
             }
-            for map in parts.maps {
-                restored.add_map(
-                    self.keep_uploads(&uploads_of(&stores), self.restore_map(map, overwrite)).await?,
-                );
+            for map in maps {
+                restored.add_map(self.try_to_keep_uploads(&uploads, self.restore_map(map, overwrite)).await?);
                 outstanding.complete_next();
             }
-            while !stores.is_empty() {
-                let store = stores.remove(0);
-                self.keep_uploads(&uploads_of(&stores), store.complete()).await?;
+            while !replacements.is_empty() {
+                let replacement = replacements.remove(0);
+                self.try_to_keep_uploads(&uploads_of(&replacements), replacement.complete()).await?;
                 outstanding.complete_next();
             }
             Ok(restored)
         })
     }
 
-    /// Selects the parts of a backup, and has the nodes check the states and the maps.
-    async fn prepare_parts<'a>(&self, backup: &'a Backup, overwrite: bool) -> Result<Parts<'a>, BackupError> {
+    /// Selects the parts of a backup, and reads the states and the maps.
+    async fn read_parts<'a>(&self, backup: &'a Backup, overwrite: bool) -> Result<Parts<'a>, BackupError> {
         let streams_kind = <Store<History> as Node>::kind();
         let mut parts = Parts::default();
         for section in &backup.archive.sections {
@@ -196,7 +196,7 @@ impl Backups {
                     if overwrite || kind == streams_kind { Condition::Always } else { Condition::NoData };
                 parts.stores.push(StoreRestore { kind, section, condition });
             } else {
-                parts.maps.push(self.prepare_map(kind, section.clone(), overwrite).await?);
+                parts.maps.push(self.read_map(kind, section.clone()).await?);
             }
         }
         // Streams come before the other stores, whose data would let them create an empty one meanwhile.
@@ -204,7 +204,7 @@ impl Backups {
         for section in &backup.archive.states {
             match self.target_of(section)? {
                 kind if self.includes(&kind) => {
-                    parts.states.push(self.prepare_state(kind, section.clone()).await?)
+                    parts.states.push(self.read_state(kind, section.clone()).await?)
                 }
                 kind => parts.skipped.push(kind),
             }
@@ -215,21 +215,23 @@ impl Backups {
         Ok(parts)
     }
 
-    /// Fails unless the nodes of all parts are running, and have no data that the restore must not discard.
-    /// Returns the installation of each state.
+    /// Fails unless the nodes of all parts are running, accept the states and the maps, and have no data that the
+    /// restore must not discard. Returns the installation of each state.
     async fn check_cluster(
         &self,
-        parts: &Parts<'_>,
+        states: &mut [StateRestore],
+        maps: &[MapRestore],
+        stores: &[StoreRestore<'_>],
         overwrite: bool,
     ) -> Result<Vec<Installation>, BackupError> {
         let mut installations = Vec::new();
-        for state in &parts.states {
+        for state in states {
             installations.push(self.plan_installation(state, overwrite).await?);
         }
-        for map in &parts.maps {
-            self.ready_replica(&map.kind).await?;
+        for map in maps {
+            self.try_map(map, overwrite).await?;
         }
-        for StoreRestore { kind, condition, .. } in &parts.stores {
+        for StoreRestore { kind, condition, .. } in stores {
             let nodes = self.survey_for_first_start(kind).await?;
             if !nodes.iter().all(|node| condition.holds(&node.survey)) {
                 return Err(BackupError::NotEmpty { kind: kind.clone() });

@@ -12,30 +12,34 @@ use std::time::Duration;
 /// How long a `Kv` node may wait for its peers to confirm a batch, on top of the request timeout.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The restore of one map, whose limits had room for its entries.
 pub(super) struct MapRestore {
     pub(super) kind: String,
     entries: Vec<SavedEntry>,
 }
 
 impl Backups {
-    /// Reads a map from the backup, and checks that a running replica would accept its entries.
-    pub(super) async fn prepare_map(
-        &self,
-        kind: String,
-        section: Section,
-        overwrite: bool,
-    ) -> Result<MapRestore, BackupError> {
-        let node = self.ready_replica(&kind).await?;
+    pub(super) async fn read_map(&self, kind: String, section: Section) -> Result<MapRestore, BackupError> {
         let entries =
             self.with_file(move || Ok(postcard::from_bytes::<Vec<SavedEntry>>(&section.read()?))).await?;
-        let entries = entries.map_err(|_| BackupError::Damaged)?;
+        Ok(MapRestore { kind, entries: entries.map_err(|_| BackupError::Damaged)? })
+    }
+
+    /// Checks that a running replica would accept the entries, and changes nothing.
+    pub(super) async fn try_map(&self, map: &MapRestore, overwrite: bool) -> Result<(), BackupError> {
+        let MapRestore { kind, entries } = map;
+        let node = self.ready_replica(kind).await?;
         let mut untried = entries.iter().cloned();
         let mut growth = Growth::default();
         while let Some(import) = Import::next(&mut untried, overwrite) {
-            growth = self.import(&kind, node, import.into_trial(growth)).await?.growth;
+            let Some(total) = self.import(kind, node, import.into_trial(growth)).await?.growth else {
+                self.warn(&format!(
+                    "cannot check in advance that the keys fit into `{kind}`: it runs devts 0.1.4"
+                ));
+                break;
+            };
+            growth = total;
         }
-        Ok(MapRestore { kind, entries })
+        Ok(())
     }
 
     pub(super) async fn restore_map(

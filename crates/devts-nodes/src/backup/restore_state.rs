@@ -11,15 +11,16 @@ use devts_store::internal::Section;
 use devts_store::internal::resume::through_outage;
 use devts_store::internal::stall::StallWatch;
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// The restore of one kind, which all its running replicas have accepted.
+/// The restore of one kind.
 pub(super) struct StateRestore {
     pub(super) kind: String,
     saved: Bytes,
     schema: String,
-    /// The replicas that can read only a part of the state.
-    partial_readers: Vec<NodeId>,
+    /// The replicas that have been given the state to read, and whether they read only a part of it.
+    is_read_in_part: BTreeMap<NodeId, bool>,
 }
 
 /// Where and how a state is installed, given what its replicas have just reported.
@@ -39,17 +40,14 @@ impl Installation {
 }
 
 impl Backups {
-    /// Reads a state from the backup, and checks that all running replicas can read it too.
-    pub(super) async fn prepare_state(
+    pub(super) async fn read_state(
         &self,
         kind: String,
         section: Section,
     ) -> Result<StateRestore, BackupError> {
         let saved = self.with_file(move || section.read()).await?;
         let schema = self.describe_state(saved.clone()).await?.schema;
-        let replicas = self.check_schema(&kind, &schema).await?;
-        let partial_readers = self.verify_state(&kind, &replicas.reports, &saved).await?;
-        Ok(StateRestore { kind, saved, schema, partial_readers })
+        Ok(StateRestore { kind, saved, schema, is_read_in_part: BTreeMap::new() })
     }
 
     async fn check_schema(&self, kind: &str, schema: &str) -> Result<Replicas, BackupError> {
@@ -58,18 +56,19 @@ impl Backups {
         replicas.errors.pop().map_or(Ok(replicas), Err)
     }
 
-    /// Chooses the replica that installs a state, and changes nothing.
+    /// Checks that all running replicas can read a state, and chooses the one that installs it. Changes nothing.
     pub(super) async fn plan_installation(
         &self,
-        restore: &StateRestore,
+        restore: &mut StateRestore,
         overwrite: bool,
     ) -> Result<Installation, BackupError> {
-        let StateRestore { kind, schema, partial_readers, .. } = restore;
-        let replicas = self.check_schema(kind, schema).await?;
+        let replicas = self.check_schema(&restore.kind, &restore.schema).await?;
+        self.verify_state(restore, &replicas.reports).await?;
+        let StateRestore { kind, is_read_in_part, .. } = restore;
         // Only some replicas can recognize a state without data, and one with gaps may just have missed it.
         let best = replicas.reports.iter().min_by_key(|report| {
             let doubt = (report.missing_events, !report.knows_initial_state, !report.is_empty);
-            let loses_fields = !report.can_merge && partial_readers.contains(&node_of(report));
+            let loses_fields = !report.can_merge && is_read_in_part[&node_of(report)];
             (!report.is_persistent, loses_fields, Reverse(report.generation), doubt)
         });
         let target = best.ok_or_else(|| BackupError::Down { kind: kind.clone() })?.clone();
@@ -86,28 +85,24 @@ impl Backups {
         Ok(Installation { mode, target, after: replicas.emitted(), generation })
     }
 
-    /// Fails unless all replicas can read the state, and returns those that read only a part of it.
+    /// Fails unless all replicas can read the state. Skips those that have read it before.
     ///
     /// The versions of a state are not in its schema, so each replica needs an upload. These are not kept,
     /// because they could expire while the other kinds are checked.
-    async fn verify_state(
-        &self,
-        kind: &str,
-        replicas: &[Report],
-        saved: &Bytes,
-    ) -> Result<Vec<NodeId>, BackupError> {
-        let mut partial_readers = Vec::new();
+    async fn verify_state(&self, restore: &mut StateRestore, replicas: &[Report]) -> Result<(), BackupError> {
+        let StateRestore { kind, saved, is_read_in_part: verified, .. } = restore;
         for replica in replicas {
             let node = node_of(replica);
+            if verified.contains_key(&node) {
+                continue;
+            }
             let transfer = self.upload_state(kind, replica, saved.clone()).await?;
             match self.call(kind, node, &BackupRequest::Verify { transfer }).await? {
-                BackupResponse::Verified { is_read_in_part } => {
-                    partial_readers.extend(is_read_in_part.then_some(node))
-                }
+                BackupResponse::Verified { is_read_in_part } => verified.insert(node, is_read_in_part),
                 _ => return Err(unexpected(kind)),
-            }
+            };
         }
-        Ok(partial_readers)
+        Ok(())
     }
 
     pub(super) async fn restore_state(

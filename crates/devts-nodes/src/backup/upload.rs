@@ -8,8 +8,9 @@ use devts::NodeId;
 use devts::toolkit::unblock_disk;
 use devts_store::internal::resume::through_outage;
 use devts_store::internal::{Download, Section, StoreFile, Upload};
-use futures_util::future::try_join_all;
-use std::pin::pin;
+use futures_channel::oneshot;
+use futures_util::FutureExt;
+use futures_util::future::{Shared, join, join_all, try_join, try_join_all};
 use std::time::Duration;
 
 /// The interval at which the nodes that wait for their replacement are reminded to keep their upload.
@@ -85,25 +86,47 @@ impl Backups {
         }
     }
 
-    /// Runs `step`, and meanwhile keeps the `waiting` uploads from expiring. Fails if a node has lost its file.
-    ///
-    /// A renewal is never abandoned half-way, because the node could not take its file while it handles one.
+    /// Runs `step`, and meanwhile keeps the `waiting` uploads from expiring. Fails at once if a node has lost its
+    /// file.
     pub(super) async fn keep_uploads<T>(
         &self,
         waiting: &[Uploaded<'_>],
         step: impl Future<Output = Result<T, BackupError>>,
     ) -> Result<T, BackupError> {
-        let mut step = pin!(step);
+        let (step, ended) = with_end_signal(step);
+        let renewals = waiting.iter().map(|upload| self.renew_until(upload, ended.clone()));
+        Ok(try_join(step, try_join_all(renewals)).await?.0)
+    }
+
+    /// Like [`keep_uploads`](Backups::keep_uploads), for a step that changes data and so must not be cut short.
+    /// A lost file is noticed again when its store is due.
+    pub(super) async fn try_to_keep_uploads<T>(
+        &self,
+        waiting: &[Uploaded<'_>],
+        step: impl Future<Output = T>,
+    ) -> T {
+        let (step, ended) = with_end_signal(step);
+        let renewals = waiting.iter().map(|upload| self.renew_until(upload, ended.clone()));
+        join(step, join_all(renewals)).await.0
+    }
+
+    /// A renewal is never abandoned half-way, because the node could not take its file while it handles one.
+    async fn renew_until(&self, upload: &Uploaded<'_>, mut ended: EndSignal) -> Result<(), BackupError> {
         loop {
-            let outcome = self.cluster.with_timeout(KEEP_ALIVE, &mut step).await.ok().transpose()?;
-            for Uploaded { kind, nodes, len } in waiting {
-                let renewal = Upload { offset: *len, bytes: Bytes::new(), is_last: false };
-                self.send_piece(kind, nodes, renewal).await?;
-            }
-            if let Some(outcome) = outcome {
-                return Ok(outcome);
+            let has_ended = self.cluster.with_timeout(KEEP_ALIVE, &mut ended).await.is_ok();
+            self.renew(upload).await?;
+            if has_ended {
+                return Ok(());
             }
         }
+    }
+
+    /// Fails if a node has lost its file.
+    pub(super) async fn renew(
+        &self,
+        Uploaded { kind, nodes, len }: &Uploaded<'_>,
+    ) -> Result<(), BackupError> {
+        self.send_piece(kind, nodes, Upload { offset: *len, bytes: Bytes::new(), is_last: false }).await
     }
 
     async fn send_piece(&self, kind: &str, nodes: &[NodeId], piece: Upload) -> Result<(), BackupError> {
@@ -114,4 +137,12 @@ impl Backups {
         }
         try_join_all(requests).await.map(drop).map_err(BackupError::request(kind))
     }
+}
+
+type EndSignal = Shared<oneshot::Receiver<()>>;
+
+/// Returns `step`, and a future that completes with it.
+fn with_end_signal<F: Future>(step: F) -> (impl Future<Output = F::Output>, EndSignal) {
+    let (sender, receiver) = oneshot::channel();
+    (step.inspect(move |_| drop(sender)), receiver.shared())
 }

@@ -139,7 +139,7 @@ fn select(
         written: entries.len() as u64,
         expired: (total - unexpired) as u64,
         kept: (unexpired - entries.len()) as u64,
-        growth: Growth::default(),
+        growth: None,
     };
     (entries, imported)
 }
@@ -151,8 +151,8 @@ pub(crate) struct Imported {
     pub(crate) written: u64,
     pub(crate) expired: u64,
     pub(crate) kept: u64,
-    /// The result of a trial, including that of the earlier ones.
-    pub(crate) growth: Growth,
+    /// The result of a trial, including that of the earlier ones. 0.1.4 runs no trial.
+    pub(crate) growth: Option<Growth>,
 }
 
 impl Import {
@@ -179,7 +179,7 @@ impl Import {
         let growth = trial.map(|trial| trial.run(map, overwrite, wall)).transpose();
         let (entries, imported) = select(entries, map, overwrite, wall);
         async move {
-            let growth = growth?.unwrap_or_default();
+            let growth = growth?;
             let mut entries = entries.into_iter().peekable();
             while let Some(entry) = entries.next() {
                 let ttl = entry.ttl(wall);

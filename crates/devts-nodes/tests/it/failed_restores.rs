@@ -7,6 +7,7 @@ use devts::{NodeHandle, Result};
 use devts_nodes::backup::{Backup, BackupError};
 use devts_nodes::store::{Store, StoreHandle};
 use devts_nodes::{KvConfig, Limits, Services};
+use devts_store::internal::Upload;
 use futures_util::future::{join, select};
 use std::ops::Range;
 use std::pin::pin;
@@ -67,8 +68,8 @@ fn with_parts(count: usize, test: impl AsyncFnOnce(&Instances, Parts) -> Result)
     let cluster = SimCluster::of_processes(&world, count, move |process, place| {
         let slot = slot.clone();
         async move {
-            let mut config = KvConfig::default();
-            config.limits = Limits { entries: MAX_KEYS, ..Limits::default() };
+            let limits = Limits { entries: MAX_KEYS, ..Limits::default() };
+            let config = KvConfig { limits, ..KvConfig::default() };
             let services = Services::builder().kv_config(config).start(&process).await?;
             let settings = process.join(Store::on(process.disk("settings")?)).await?.into();
             let counter = process.join(Counter(0)).data(process.path("counter")?).await?;
@@ -217,4 +218,47 @@ fn interrupted_restore_names_the_parts_that_are_left() {
             Ok(())
         });
     }
+}
+
+/// A second operator starts to upload another backup of the queues.
+#[test]
+fn lost_upload_of_a_later_store_does_not_interrupt_the_replacement_of_an_earlier_one() {
+    with_parts(3, async |instances, parts| {
+        let backup = parts.back_up_and_continue().await?;
+        let queues = parts.services.store().node();
+        let discard_upload = async {
+            let has_replaced =
+                |instance| disk(instances, instance).list().iter().any(|name| name.contains("replaced-"));
+            until(&instances.world, || (0..3).any(has_replaced)).await;
+            queues.request(queues.id(), Upload { offset: 0, bytes: "other".into(), is_last: false }).await
+        };
+        let (restored, discarded) = join(parts.services.backups().replace(&backup), discard_upload).await;
+        discarded?;
+        restored.unwrap_err();
+        assert_eq!(parts.generations().await?, [OLD, OLD, OLD, NEW]);
+        instances.world.sleep(SECOND).await;
+        assert_eq!(logs::count("Restored: `counter`, `kv`, `raft-store`."), 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn restore_changes_no_part_if_a_map_fills_up_during_the_uploads() {
+    with_parts(1, async |instances, parts| {
+        parts.set_keys(0..1500, Some("old")).await?;
+        let backup = parts.back_up_and_continue().await?;
+        parts.set_keys(0..1500, None).await?;
+        let disk = disk(instances, 0);
+        disk.set_speed(Some(100_000));
+        let fill = async {
+            until(&instances.world, || disk.list().iter().any(|name| name.contains("backup.received"))).await;
+            disk.set_speed(None);
+            parts.set_keys(1500..MAX_KEYS, Some("new")).await
+        };
+        let (restored, filled) = join(parts.services.backups().replace(&backup), fill).await;
+        filled?;
+        assert_refused(restored.unwrap_err(), "the map is full");
+        assert_eq!(parts.generations().await?, [NEW; 4]);
+        Ok(())
+    });
 }

@@ -113,9 +113,10 @@ impl Member {
         let names = peers.filter_map(|node| members.disk(node)).map(|disk| members.name(disk));
         let names = names.reduce(|first, second| format!("{first} and {second}"))?;
         Some(format!(
-            "another store has a replica on {names}. If this store was founded after the loss of a volume, that \
-             replica may have the missing data: save it with `devts backup --stale` and its address, and run \
-             `devts restore --replace`. Otherwise stop that instance, or reset its store"
+            "another store has a replica on {names}. If this store has the right data, as after a recovery or a \
+             restore, stop that instance or reset its store. If this store has started empty by mistake, that \
+             replica may have the missing data. Back up this store, whose writes will be lost, save the other one \
+             with `devts backup --stale` and its address, and restore that file with `--replace --via KIND`"
         ))
     }
 

@@ -156,8 +156,9 @@ impl Member {
             common.host.oversized_command().filter(|_| self.is_quorum_exhausted(common, now))?;
         Some(format!(
             "the disks of most voters are full, so the store cannot get past command {index}. Free up space, or \
-             enlarge the volumes. If that is impossible and no instance has applied this command, give it up: \
-             restart every instance with DEVTS_SKIP={}. In code, that is `skip_commands`",
+             enlarge the volumes. If that is impossible, this command needs unusually much space, and no instance \
+             has applied it (see `devts store status`), give it up: restart every instance with DEVTS_SKIP={}. In \
+             code, that is `skip_commands`",
             common.machine.triage.skips.setting_with(id)
         ))
     }
