@@ -39,10 +39,10 @@
 //! - **A backup** pins a snapshot on one node, which releases it after 30 s without a request. A node serves
 //!   four backups at a time, and a fifth aborts the oldest.
 //! - **A restore or a recovery** first copies the backup into the store's directory on every node that has a
-//!   replica. A restore copies all stores before it changes any part, and changes nothing if they do not fit on
-//!   one of these disks. A `DiskMachine` needs further space to install its copy. If a node stops because its
-//!   disk is full, free some space and restart it. Each node deletes its copy once it has caught up, or 30 s
-//!   after a restore has failed.
+//!   replica. A restore copies all stores before it changes any part, and changes nothing if they, or the new
+//!   journal of a store, do not fit on one of these disks. A `DiskMachine` needs further space to install its
+//!   copy, and so does a map. If a node stops because its disk is full, free some space and restart it. Each
+//!   node deletes its copy once it has caught up, or 30 s after a restore has failed.
 //! - **On new machines,** set `DEVTS_BOOTSTRAP=never`. No node then has a replica, so only one gets a copy.
 //! - **A pipe,** such as `/dev/stdout`, is buffered in a file in `TMPDIR`, or in memory if that is full or
 //!   not writable.

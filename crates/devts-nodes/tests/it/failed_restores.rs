@@ -122,6 +122,25 @@ fn restore_whose_last_store_does_not_fit_on_one_volume_changes_no_part() {
     });
 }
 
+/// The new journal holds the data a second time, beside the upload.
+#[test]
+fn restore_whose_upload_fits_but_whose_new_journal_does_not_changes_no_part() {
+    with_parts(1, async |instances, parts| {
+        parts.services.store().put("large", vec![7; 500_000]).await?;
+        let backup = parts.back_up_and_continue().await?;
+        instances.world.sleep(SECOND).await;
+        let disk = disk(instances, 0);
+        disk.set_capacity(Some(disk.used() + 800_000));
+        assert_refused(parts.services.backups().replace(&backup).await.unwrap_err(), "the new journal needs");
+        assert_eq!(parts.generations().await?, [NEW; 4]);
+
+        disk.set_capacity(Some(disk.used() + 1_200_000));
+        parts.services.backups().replace(&backup).await?;
+        assert_eq!(parts.generations().await?, [OLD; 4]);
+        Ok(())
+    });
+}
+
 /// The keys take two requests, and only their sum exceeds the limit.
 #[test]
 fn restore_that_would_exceed_the_limits_of_a_map_changes_no_part() {

@@ -15,12 +15,14 @@ use crate::storage::backup::{self, IDLE_TIMEOUT};
 use crate::storage::blob::Blob;
 use crate::storage::discard::discard;
 use crate::storage::incoming::IncomingBackup;
+use crate::storage::map::Map;
 use crate::storage::scratch::Scratch;
 use crate::support::logging::log_line;
 use crate::triage::Triage;
 use bytes::Bytes;
 use devts::handlers::Reply;
-use devts::toolkit::unblock_disk;
+use devts::rt::Disk;
+use devts::toolkit::{format_size, unblock_disk};
 use devts::{Error, Event, NodeId};
 use log::Level;
 use serde::{Deserialize, Serialize};
@@ -150,9 +152,10 @@ impl Common {
         let needs_image = self.host.needs_image();
         let scratch = self.machine.scratch.clone();
         let triage = self.machine.triage.untraced();
+        let disk = self.directory.disk.clone();
         let decoded = unblock_disk(cx, move || match std::mem::replace(&mut file.is_checked, true) {
             true => Ok((None, file)),
-            false => Ok((check(&file, machine_type, needs_image, &scratch, &triage)?, file)),
+            false => Ok((check(&file, &*disk, machine_type, needs_image, &scratch, &triage)?, file)),
         });
         let finish = move |server: &mut Server, cx: &mut Cx, checked: Result<IncomingBackup, String>| {
             server.common.replacement.is_checking = false;
@@ -234,6 +237,7 @@ fn aborted() -> Error {
 /// needs.
 fn check(
     file: &IncomingBackup,
+    disk: &dyn Disk,
     machine_type: MachineType,
     needs_image: bool,
     scratch: &Scratch,
@@ -241,10 +245,24 @@ fn check(
 ) -> Result<Option<Blob>, String> {
     let archive = file.finish().map_err(|error| error.to_string())?;
     let mut data = backup::select(&archive, machine_type.kind).map_err(|why| format!("the file {why}"))?;
+    check_space(&data.map, disk)?;
     DecodedMachine::load(machine_type, scratch, triage, &mut data.map.machine)?;
     if needs_image {
         let missing = || format!("the file has no data of the `DiskMachine` `{}`", machine_type.name);
         ImageReader::open(data.image.clone().ok_or_else(missing)?).map_err(|error| error.to_string())?;
     }
     Ok(data.image.filter(|_| needs_image))
+}
+
+/// The new journal starts with the whole map, while the upload and the previous journal still exist. A node that
+/// ran out of space then would already have given up its replica.
+fn check_space(map: &Map, disk: &dyn Disk) -> Result<(), String> {
+    let needed = map.stored_len() as u64;
+    let Some(space) = disk.space().filter(|space| space.available < needed) else { return Ok(()) };
+    Err(format!(
+        "the new journal needs {} beside the uploaded copy, but the store's volume has only {} free. Free up space, \
+         or enlarge the volume",
+        format_size(needed as usize),
+        format_size(space.available as usize)
+    ))
 }
