@@ -7,7 +7,7 @@ use crate::placement::{own_status, start_with};
 use devts::Result;
 use devts::sim::{self, Fault, World};
 use devts_store::StoreHandle;
-use futures_util::future::{Either, join, join_all, select, try_join, try_join_all};
+use futures_util::future::{Either, join, join_all, select, try_join};
 use std::ops::Range;
 use std::pin::pin;
 use std::time::Duration;
@@ -80,24 +80,24 @@ fn handover_completes_after_its_link_was_reset_and_stalled() {
 }
 
 /// The other voter that leaves is closer to the leader than the spares, so it has the longest log of all that
-/// can campaign. It needs the vote of the old leader, for which it is no longer a voter.
+/// can campaign. Without the third voter, it needs the vote of the old leader, for which it is no longer a voter.
 #[test]
 fn voters_that_stop_together_under_load_and_lose_their_leader_elect_another_one() {
     with_hosts(1, async |world, hosts| {
-        let start = async |host: &sim::Machine| start_with::<Stock>(host, "", 2, "store").await;
-        let old = try_join_all(hosts[..2].iter().map(start)).await?;
+        let old = start_all::<Stock>(&hosts[..3]).await?;
         old[0].apply(Order::Tea(1)).await?;
         old[0].take_leadership().await?;
-        let new = try_join_all(hosts[2..4].iter().map(start)).await?;
+        let new = start_all::<Stock>(&hosts[3..]).await?;
         world.sleep(2 * SECOND).await;
-        let spares = [hosts[2].id(), hosts[3].id()];
-        world.apply(&Fault::slow([hosts[0].id(), hosts[1].id()], spares, 20 * MILLISECOND))?;
+        let voters = [0, 1, 2].map(|index| hosts[index].id());
+        let spares = [3, 4].map(|index| hosts[index].id());
+        world.apply(&Fault::slow(voters, spares, 20 * MILLISECOND))?;
 
         let write = async |number: u32| {
             world.sleep(number * 5 * MILLISECOND).await;
             old[0].put("load", "").await
         };
-        let stops = join(join_all((0..400).map(write)), stop_all(&old));
+        let stops = join(join_all((0..400).map(write)), stop_all(&old[..2]));
         let final_configuration = async {
             while own_status(&old[0]).await.votes {
                 world.sleep(MILLISECOND).await;
@@ -107,10 +107,9 @@ fn voters_that_stop_together_under_load_and_lose_their_leader_elect_another_one(
         let mut stops = pin!(stops);
         assert!(matches!(select(&mut stops, pin!(final_configuration)).await, Either::Right(_)));
         world.apply(&Fault::reset(hosts[0].id(), spares))?;
-        hosts[..2].iter().try_for_each(|host| world.apply(&Fault::kill(host.id())))?;
+        voters.into_iter().try_for_each(|voter| world.apply(&Fault::kill(voter)))?;
 
-        let restarted = [hosts[0].start(), hosts[1].start()];
-        let _old = try_join_all(restarted.iter().map(start)).await?;
+        let _restarted = start_all::<Stock>(&[hosts[0].start(), hosts[1].start()]).await?;
         assert_eq!(new[0].within(30 * SECOND).apply(Order::Tea(1)).await?, 2);
         Ok(())
     });

@@ -43,9 +43,9 @@ enum Operation {
     FirstStart,
     /// The leader stops gracefully.
     Handover,
-    /// This many voters stop together, including the leader. The leader takes writes meanwhile, and the spares
-    /// are further away than the voters, so the logs differ.
-    JointHandover(usize),
+    /// All voters stop together, as soon as their successors have started. The leader takes writes meanwhile,
+    /// and the successors are far away, so the logs differ.
+    JointHandover,
     Move,
     Restore,
 }
@@ -147,6 +147,18 @@ async fn reset_unrestored_nodes(cluster: &Cluster) -> Result {
     Ok(())
 }
 
+/// Returns before a store with two voters can promote a spare to have three.
+async fn start_far_spares(cluster: &Cluster, shape: Shape) -> Result {
+    let spares = shape.voters..shape.nodes();
+    let ids = |nodes: Range<usize>| Vec::from_iter(nodes.map(MachineId));
+    cluster.apply(&Fault::slow(ids(0..shape.voters), ids(spares.clone()), FAR))?;
+    spares.clone().try_for_each(|index| cluster.start(index))?;
+    while spares.clone().any(|index| cluster.node(index).is_none()) {
+        cluster.world().sleep(FAR).await;
+    }
+    Ok(())
+}
+
 /// Stops the first nodes together, while the leader takes a write every few milliseconds.
 async fn stop_under_load(cluster: &Cluster, stopping: usize) {
     let leader = store(cluster, 0);
@@ -178,11 +190,10 @@ async fn perform(
             cluster.start(0)?;
             period
         }
-        Operation::JointHandover(stopping) => {
-            let ids = |nodes: Range<usize>| Vec::from_iter(nodes.map(MachineId));
-            cluster.apply(&Fault::slow(ids(0..shape.voters), ids(shape.voters..shape.nodes()), FAR))?;
-            let (_, period) = interrupt(world, stop_under_load(cluster, stopping), fault).await?;
-            for index in 0..stopping {
+        Operation::JointHandover => {
+            start_far_spares(cluster, shape).await?;
+            let (_, period) = interrupt(world, stop_under_load(cluster, shape.voters), fault).await?;
+            for index in 0..shape.voters {
                 cluster.apply(&Fault::kill(MachineId(index)))?;
                 cluster.start(index)?;
             }
@@ -226,8 +237,10 @@ fn run(operation: Operation, shape: Shape, case: Option<Case>) -> BTreeSet<(Dura
     });
     supervise(&cluster);
     let scenario = async {
-        if operation != Operation::FirstStart {
-            prepare(&cluster, shape).await?;
+        match operation {
+            Operation::FirstStart => {}
+            Operation::JointHandover => prepare(&cluster, Shape::voters(shape.voters)).await?,
+            Operation::Handover | Operation::Move | Operation::Restore => prepare(&cluster, shape).await?,
         }
         let fault = async {
             let Some(case) = case else { return Ok(()) };
@@ -298,8 +311,7 @@ fn handover_survives_an_interruption_at_any_step() {
 #[test]
 #[ignore = "slow"]
 fn joint_handover_under_load_survives_an_interruption_at_any_step() {
-    check(Operation::JointHandover(2), &[Shape { spares: 2, ..Shape::voters(2) }]);
-    check(Operation::JointHandover(3), &[Shape { spares: 3, ..Shape::voters(3) }]);
+    check(Operation::JointHandover, &[2, 3].map(|voters| Shape { spares: voters, ..Shape::voters(voters) }));
 }
 
 #[test]
