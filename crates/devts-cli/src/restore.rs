@@ -20,6 +20,9 @@ const PIECE: u64 = 1 << 20;
 const COPY_WARNING: &str = "if this is a copy of a store that still runs, give it its own cluster name or key. \
     Otherwise one wrong seed address lets the copy supersede the original";
 
+const INTERRUPTED: &str = "interrupted before the restore was complete. Nothing has been changed, unless the \
+    line above lists the parts that are left";
+
 const NEWER_KEYS: &str =
     "in the maps, keys that were created after the backup stay. Delete them if they are part of the damage";
 
@@ -95,7 +98,7 @@ impl Restore {
         };
         // A signal drops the restore instead of terminating the process, so that it reports what is left.
         let restored = match select(pin!(devts::ctrl_c()), pin!(restore)).await {
-            Either::Left(_) => Err(Failure::interrupted("interrupted before the restore was complete")),
+            Either::Left(_) => Err(Failure::interrupted(INTERRUPTED)),
             Either::Right((restored, _)) => {
                 restored.map_err(|error| explain(error).context("cannot restore the backup"))
             }
