@@ -67,7 +67,8 @@ fn voters_that_return_after_a_recovery_get_no_requests() {
         fleet.world.sleep(5 * SECOND).await;
         assert!(returned[0].process.can_serve().unwrap_err().to_string().contains("superseded"));
         assert!(problem(&returned[0]).await.contains("superseded"));
-        assert_eq!(problem(&first[0]).await, "");
+        assert!(problem(&first[0]).await.starts_with("another store has a replica on"));
+        first[0].process.can_serve()?;
         Ok(())
     });
 }
