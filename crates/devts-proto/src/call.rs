@@ -32,6 +32,19 @@ pub enum Call {
     },
 }
 
+/// How much a caller still needs its request. It can only decrease. Not part of the public API.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Interest {
+    /// The request need not run, and its reply is ignored.
+    Cancelled,
+    /// The caller has continued without the reply. The request should run, unless it is in the way of an
+    /// awaited one.
+    Straggler,
+    /// The caller is waiting for the reply.
+    Awaited,
+}
+
 /// The status of a reply. The discriminants are used on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {

@@ -233,9 +233,15 @@ impl Engine {
         self.rpc.request(&mut self.env, to, args)
     }
 
-    /// Cancels a request, so that no `Reply` is output for it.
+    /// Cancels a request, so that no `Reply` is output for it. The peer frees the request's slot.
     pub fn cancel(&mut self, to: NodeId, request: RequestId) {
         self.rpc.cancel(&mut self.env, to, request);
+    }
+
+    /// Lets the peer refuse a request in favour of this node's other requests. Not part of the public API.
+    #[doc(hidden)]
+    pub fn leave_behind(&mut self, to: NodeId, request: RequestId) {
+        rpc::leave_behind(&mut self.env, to, request);
     }
 
     /// Replies to a peer's request. Does nothing if the session has ended.

@@ -46,9 +46,31 @@ impl Session {
         Ok(self.sent_requests.add(now + timeout, fields_end - len..fields_end))
     }
 
-    /// Cancels a request. If it has not been transmitted yet, the peer will not execute it.
+    /// Cancels a request. If it has not been transmitted yet, the peer will not execute it. Otherwise the
+    /// peer is notified.
     pub fn cancel(&mut self, request: RequestId) {
-        self.withdraw(request);
+        if self.sent_requests.contains(request) && !self.withdraw(request) {
+            message::put_cancelled(&mut self.scratch, request);
+            self.push_interest();
+        }
+    }
+
+    /// Notifies the peer that the caller has continued without the reply, which still arrives.
+    pub(crate) fn leave_behind(&mut self, request: RequestId) {
+        if self.sent_requests.contains(request) {
+            message::put_straggler(&mut self.scratch, request);
+            self.push_interest();
+        }
+    }
+
+    /// The message travels in the call lane, so it arrives after its request, and before the later requests
+    /// that need the slot. It bypasses the `session` limit, since each request has at most two.
+    fn push_interest(&mut self) {
+        if self.has_interests {
+            let start = self.outgoing[Lane::Calls as usize].end();
+            self.push(Lane::Calls, &[]);
+            self.interests_tail.extend(start, self.outgoing[Lane::Calls as usize].end());
+        }
     }
 
     /// Replies to a request of the peer. Does nothing if it was already answered or belongs to an earlier

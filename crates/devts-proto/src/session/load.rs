@@ -14,9 +14,9 @@ impl Session {
         self.pacer.in_flight(Lane::Calls) + self.backlogs[Lane::Calls as usize].bytes()
     }
 
-    /// Returns the number of the peer's requests that are accepted but unanswered.
+    /// Returns the number of the peer's requests that are accepted, and neither answered nor cancelled.
     pub fn requests_open(&self) -> usize {
-        self.received_requests.len()
+        self.received_requests.used_slots()
     }
 
     /// Returns the number of snapshots that the peer has requested and that are not fully written to the

@@ -10,6 +10,8 @@
 //! | calls | 5 | channel left | channel |
 //! | calls | 6 | channel piece | channel, bytes |
 //! | calls | 7 | channel failure | channel, the handler's error |
+//! | calls | 8 | request cancelled | request id |
+//! | calls | 9 | request is a straggler | request id |
 //! | replies | 16 | reply | request id, outcome u8, body |
 //! | replies | 17 | probe | initiator (life), its wait, request id |
 //! | replies | 18 | channel credit | channel, limit |
@@ -27,7 +29,7 @@
 //! Pieces are the start of the body of the next channel data or reply with the same id.
 
 use super::lane::Lane;
-use crate::call::{ChannelEnd, Outcome, StateRefusal};
+use crate::call::{ChannelEnd, Interest, Outcome, StateRefusal};
 use crate::claim::Vector;
 use crate::codec::{CodecError, Reader, put_life, put_varint};
 use crate::id::{ChannelId, Life, RequestId};
@@ -44,6 +46,7 @@ pub(crate) const MAX_BODYLESS_MESSAGE: usize = 1 << 20;
 pub(super) enum Message {
     Send { ty: u16, body: Bytes },
     Request { id: RequestId, ty: u16, remaining: Duration, body: Bytes },
+    Interest { id: RequestId, interest: Interest },
     Open { channel: ChannelId, ty: u16, window: u64, body: Bytes },
     ChannelData { channel: ChannelId, body: Bytes },
     ChannelClose { channel: ChannelId },
@@ -95,6 +98,10 @@ fn read_call(tag: u8, mut reader: Reader) -> Result<Message, CodecError> {
         5 => expect_end(Message::ChannelLeft { channel: channel(&mut reader)? }, reader)?,
         6 => Message::ChannelPiece { channel: channel(&mut reader)?, bytes: reader.rest() },
         7 => Message::ChannelFailure { channel: channel(&mut reader)?, text: reader.rest() },
+        8 | 9 => {
+            let interest = if tag == 8 { Interest::Cancelled } else { Interest::Straggler };
+            expect_end(Message::Interest { id: RequestId(reader.varint()?), interest }, reader)?
+        }
         _ => return Err(CodecError::Invalid("tag of a call")),
     })
 }
@@ -215,6 +222,14 @@ pub(super) fn put_request(out: &mut Vec<u8>, id: RequestId, ty: u16, remaining: 
     let before = out.len();
     put_varint(out, u64::try_from(remaining.as_micros()).unwrap_or(u64::MAX));
     out.len() - before
+}
+
+pub(super) fn put_cancelled(out: &mut Vec<u8>, id: RequestId) {
+    put_tag(out, 8, id.0);
+}
+
+pub(super) fn put_straggler(out: &mut Vec<u8>, id: RequestId) {
+    put_tag(out, 9, id.0);
 }
 
 pub(super) fn put_open(out: &mut Vec<u8>, channel: ChannelId, ty: u16, window: u64) {

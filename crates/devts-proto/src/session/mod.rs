@@ -21,11 +21,13 @@ mod overdraft;
 mod pacer;
 mod pieces;
 mod receive;
+mod received_requests;
 mod refusals;
-mod requests;
 mod resume;
+mod sent_requests;
 mod snapshots;
 mod sorted_deque;
+mod tail;
 
 pub(crate) use channels::MIN_CHANNEL_WINDOW;
 pub use lane::Lane;
@@ -46,10 +48,12 @@ use core::mem;
 use lane::SendBuffer;
 use pacer::Pacer;
 use pieces::Pieces;
+use received_requests::ReceivedRequests;
 use refusals::Refusals;
-use requests::{ReceivedRequests, SentRequests};
 use resume::Generations;
+use sent_requests::SentRequests;
 use snapshots::Snapshots;
+use tail::Tail;
 
 /// The limits of a session, copied from the configuration.
 #[derive(Clone, Copy, Debug)]
@@ -107,6 +111,10 @@ pub struct Session {
     inbound: [Inbound; 3],
     /// Whether channels may overdraw their credit.
     has_overdraft: bool,
+    /// Whether the peer understands the messages that lower the interest in a request.
+    has_interests: bool,
+    /// Those messages, if the call lane ends with them.
+    interests_tail: Tail,
     /// One for each of the [`PACED_LANES`].
     backlogs: [Backlog; 2],
     pacer: Pacer,
@@ -156,6 +164,8 @@ impl Session {
             outgoing: new_lanes(),
             inbound: Default::default(),
             has_overdraft: false,
+            has_interests: false,
+            interests_tail: Tail::default(),
             backlogs: Default::default(),
             pacer: limits.pacer(),
             reply_pieces: Pieces::default(),
@@ -182,6 +192,11 @@ impl Session {
     #[doc(hidden)]
     pub fn set_overdraft(&mut self, has_overdraft: bool) {
         self.has_overdraft = has_overdraft;
+    }
+
+    /// Sets whether the peer is notified of cancelled requests and stragglers.
+    pub(crate) fn set_interests(&mut self, has_interests: bool) {
+        self.has_interests = has_interests;
     }
 
     // ---- sending ----
@@ -300,18 +315,18 @@ impl Session {
         if self.full && self.held() <= self.limits.session / 2 { mem::take(&mut self.full) } else { false }
     }
 
-    /// Returns whether the peer has acknowledged all calls and replies, not counting refusals.
+    /// Returns whether the peer has acknowledged all calls and replies. Refusals and cancellations do not
+    /// count, because the end of the session has the same effect.
     pub fn is_flushed(&self) -> bool {
         let [calls, replies, _] = &self.outgoing;
-        calls.held() == 0
-            && (replies.held() == 0 || self.refusals.covers_range(replies.base(), replies.end()))
+        self.interests_tail.is_all_left_of(calls) && self.refusals.tail.is_all_left_of(replies)
     }
 
     /// Returns whether nothing is in flight or open in either direction.
     pub fn is_idle(&self) -> bool {
         self.outgoing.iter().all(|lane| lane.held() == 0)
             && self.sent_requests.is_empty()
-            && self.requests_open() == 0
+            && self.received_requests.is_empty()
             && self.channels.is_empty()
             && self.snapshots.is_empty()
     }

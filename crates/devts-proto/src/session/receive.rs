@@ -4,9 +4,9 @@ use super::Session;
 use super::channels::{MAX_PEER_CHANNELS, MessageVerdict, OpenVerdict};
 use super::lane::Lane;
 use super::message::{MAX_BODYLESS_MESSAGE, MAX_FIELDS, Message};
-use super::requests::Admission;
+use super::received_requests::{Admission, ReceivedRequest};
 use super::snapshots::CompleteSnapshot;
-use crate::call::{Call, ChannelEnd, Outcome, StateRefusal};
+use crate::call::{Call, ChannelEnd, Interest, Outcome, StateRefusal};
 use crate::claim::Vector;
 use crate::codec::CodecError;
 use crate::config::MAX_MESSAGE;
@@ -23,6 +23,9 @@ use core::fmt;
 pub enum Incoming {
     /// The next call. Pass `cost` to [`Session::consumed`] after handling it.
     Call { call: Call, cost: usize },
+    /// The peer has less interest in an unanswered request. Not part of the public API.
+    #[doc(hidden)]
+    Interest { request: RequestId, interest: Interest },
     /// The reply to a request.
     Reply {
         request: RequestId,
@@ -190,15 +193,15 @@ impl Session {
                 // Expire deferred requests first, so that they do not count against the limit.
                 self.received_requests.expire(now);
                 let deadline = now + remaining;
-                match self.received_requests.admit(id, deadline, requests) {
-                    Admission::Accepted => {
-                        self.deliver(Call::Request { request: id, ty, body, deadline }, cost, out);
-                    }
-                    Admission::Busy => {
-                        self.counters.busy += 1;
-                        self.refuse(|session| session.push_reply(id, Outcome::Busy, &[]));
-                    }
-                    Admission::OutOfOrder => return Err(CodecError::Invalid("request id").into()),
+                // A request that was withdrawn before its transmission arrives with no time left.
+                let interest = if remaining.is_zero() { Interest::Cancelled } else { Interest::Awaited };
+                if self.admit(id, ReceivedRequest::new(ty, deadline, interest), requests, out)? {
+                    self.deliver(Call::Request { request: id, ty, body, deadline }, cost, out);
+                }
+            }
+            Message::Interest { id, interest } => {
+                if self.received_requests.lower_interest(id, interest) {
+                    out.push(Incoming::Interest { request: id, interest });
                 }
             }
             Message::Open { channel, ty, window, body } => {
@@ -218,6 +221,29 @@ impl Session {
             message => self.on_channel_message(message, out)?,
         }
         Ok(())
+    }
+
+    /// Returns whether the request has a slot. Otherwise it has been refused.
+    fn admit(
+        &mut self,
+        id: RequestId,
+        request: ReceivedRequest,
+        slots: usize,
+        out: &mut Vec<Incoming>,
+    ) -> Result<bool, SessionError> {
+        match self.received_requests.admit(id, request, slots) {
+            Admission::Accepted => Ok(true),
+            Admission::Displaces(straggler) => {
+                out.push(Incoming::Interest { request: straggler, interest: Interest::Cancelled });
+                Ok(true)
+            }
+            Admission::Busy => {
+                self.counters.busy += 1;
+                self.refuse(|session| session.push_reply(id, Outcome::Busy, &[]));
+                Ok(false)
+            }
+            Admission::OutOfOrder => Err(CodecError::Invalid("request id").into()),
+        }
     }
 
     fn deliver(&mut self, call: Call, cost: usize, out: &mut Vec<Incoming>) {

@@ -6,6 +6,7 @@
 
 use super::lane::Lane;
 use super::message;
+use super::tail::Tail;
 use super::{Incoming, Session, SessionError};
 use crate::codec::CodecError;
 use alloc::collections::VecDeque;
@@ -20,8 +21,8 @@ pub(super) struct Refusals {
     /// One entry per unacknowledged refusal: the end offset of the refused send in the call lane, and the end
     /// offset of the refusal in the reply lane.
     unacked: VecDeque<(u64, u64)>,
-    /// The most recent range of the reply lane that contains only refusals.
-    tail: (u64, u64),
+    /// The refusals that the reply lane ends with.
+    pub(super) tail: Tail,
 }
 
 impl Refusals {
@@ -38,17 +39,10 @@ impl Refusals {
         self.unacked.front().map_or(u64::MAX, |(send, _)| send - 1)
     }
 
-    /// Returns whether the reply lane contains only refusals from `base` to `end`.
-    ///
-    /// Refusals need not be flushed, since the refused calls also fail when the session ends.
-    pub(super) fn covers_range(&self, base: u64, end: u64) -> bool {
-        self.tail.1 == end && self.tail.0 <= base
-    }
-
     /// Clears the per-session state.
     pub(super) fn reset(&mut self) {
         self.unacked.clear();
-        self.tail = (0, 0);
+        self.tail = Tail::default();
     }
 }
 
@@ -83,9 +77,7 @@ impl Session {
     pub(super) fn refuse(&mut self, write: impl FnOnce(&mut Session)) {
         let before = self.outgoing[Lane::Replies as usize].end();
         write(self);
-        let tail = &mut self.refusals.tail;
-        tail.0 = if tail.1 == before { tail.0 } else { before };
-        tail.1 = self.outgoing[Lane::Replies as usize].end();
+        self.refusals.tail.extend(before, self.outgoing[Lane::Replies as usize].end());
     }
 
     /// Handles the peer's refusal of the send that ends at offset `end`.

@@ -19,7 +19,8 @@
 
 use super::assemble::Inbound;
 use super::pieces::Pieces;
-use super::requests::ReceivedRequests;
+use super::received_requests::ReceivedRequests;
+use super::tail::Tail;
 use super::{Incoming, Session, SessionError, new_lanes};
 use crate::id::{ChannelId, RequestId};
 use alloc::vec::Vec;
@@ -173,6 +174,7 @@ impl Session {
         self.broken = None;
         self.received_requests = ReceivedRequests::default();
         self.refusals.reset();
+        self.interests_tail = Tail::default();
         let unacked_calls = mem::take(&mut self.unacked_calls);
         Ended {
             types: unacked_calls.iter().map(|record| record.ty).collect(),

@@ -42,6 +42,11 @@ impl<K: Ord, V> SortedDeque<K, V> {
         self.0.range(self.0.partition_point(|(_, value)| is_skipped(value))..).map(|(_, value)| value)
     }
 
+    /// Returns the lowest key whose value matches.
+    pub(super) fn find_key(&self, matches: impl Fn(&V) -> bool) -> Option<&K> {
+        self.0.iter().find(|(_, value)| matches(value)).map(|(key, _)| key)
+    }
+
     pub(super) fn get(&self, key: &K) -> Option<&V> {
         self.find(key).ok().map(|at| &self.0[at].1)
     }

@@ -81,6 +81,7 @@ impl Rpc {
         self.end_wait(to, request);
         if let Some(peer) = env.peers.get_mut(&to) {
             peer.session.cancel(request);
+            env.request_write_to(to);
         }
     }
 
@@ -171,6 +172,7 @@ impl Rpc {
                 env.counters.calls_delivered += 1;
                 Output::Call { from, call, cost }
             }
+            Incoming::Interest { request, interest } => Output::Interest { from, request, interest },
             Incoming::Reply { request, outcome, body } => {
                 self.end_wait(peer, request);
                 Output::Reply { from: peer, request, result: result_of(outcome, body) }
@@ -252,6 +254,14 @@ pub(super) fn send_with(
 ) -> Result<(), CallError> {
     let sent = member_session(env, to)?.send(ty, body, receipt);
     call_queued(env, to, sent)
+}
+
+/// Declares a request a straggler.
+pub(super) fn leave_behind(env: &mut Env, to: NodeId, request: RequestId) {
+    if let Some(peer) = env.peers.get_mut(&to) {
+        peer.session.leave_behind(request);
+        env.request_write_to(to);
+    }
 }
 
 /// Sends a message on a channel.

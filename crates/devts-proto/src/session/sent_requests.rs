@@ -1,4 +1,4 @@
-//! Tracks the outstanding requests of a session in both directions.
+//! Tracks this node's unanswered requests in a session.
 
 use super::sorted_deque::SortedDeque;
 use crate::id::RequestId;
@@ -31,6 +31,10 @@ pub(super) struct SentRequests {
 impl SentRequests {
     pub(super) fn is_empty(&self) -> bool {
         self.pending.is_empty()
+    }
+
+    pub(super) fn contains(&self, id: RequestId) -> bool {
+        self.pending.get(&id).is_some()
     }
 
     /// Returns the id that the next call to `add` will assign.
@@ -85,95 +89,5 @@ impl SentRequests {
     pub(super) fn take_all(&mut self) -> Vec<RequestId> {
         self.deadlines = SortedDeque::default();
         core::mem::take(&mut self.pending).into_keys().collect()
-    }
-}
-
-/// An unanswered request from the peer.
-#[derive(Debug)]
-struct ReceivedRequest {
-    deadline: Instant,
-    /// The handler has returned without replying, so the reply no longer has to wait for this node's
-    /// handlers.
-    deferred: bool,
-}
-
-/// The peer's accepted, unanswered requests. Deferred ones are dropped at their deadline, since they may
-/// never be answered.
-#[derive(Debug, Default)]
-pub(super) struct ReceivedRequests {
-    highest: Option<RequestId>,
-    open: SortedDeque<RequestId, ReceivedRequest>,
-    /// The deadlines of the deferred requests.
-    deadlines: SortedDeque<(Instant, RequestId), ()>,
-}
-
-/// How to handle a received request.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Admission {
-    Accepted,
-    Busy,
-    /// The id is not higher than the previous one, which violates the protocol.
-    OutOfOrder,
-}
-
-impl ReceivedRequests {
-    pub(super) fn len(&self) -> usize {
-        self.open.len()
-    }
-
-    pub(super) fn admit(&mut self, id: RequestId, deadline: Instant, max: usize) -> Admission {
-        if self.highest.is_some_and(|highest| id <= highest) {
-            return Admission::OutOfOrder;
-        }
-        // Record the id even if the request is refused, so that `owes` does not treat it as still in flight.
-        self.highest = Some(id);
-        if self.open.len() >= max {
-            return Admission::Busy;
-        }
-        self.open.insert(id, ReceivedRequest { deadline, deferred: false });
-        Admission::Accepted
-    }
-
-    /// Removes a request that is being answered. Returns `false` if it was already answered or belongs to an
-    /// earlier session.
-    pub(super) fn take_for_reply(&mut self, id: RequestId) -> bool {
-        let Some(request) = self.open.remove(&id) else { return false };
-        if request.deferred {
-            self.deadlines.remove(&(request.deadline, id));
-        }
-        true
-    }
-
-    pub(super) fn defer(&mut self, id: RequestId) {
-        if let Some(request) = self.open.get_mut(&id).filter(|request| !request.deferred) {
-            request.deferred = true;
-            self.deadlines.insert((request.deadline, id), ());
-        }
-    }
-
-    pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.deadlines.first().map(|((deadline, _), ())| *deadline)
-    }
-
-    /// Drops the deferred requests that have timed out.
-    pub(super) fn expire(&mut self, now: Instant) {
-        while let Some((due @ (deadline, id), ())) = self.deadlines.first().copied()
-            && deadline <= now
-        {
-            self.deadlines.remove(&due);
-            self.open.remove(&id);
-        }
-    }
-
-    pub(super) fn owes(&self, id: RequestId) -> bool {
-        match self.open.get(&id) {
-            Some(request) => !request.deferred,
-            None => !self.has_seen(id),
-        }
-    }
-
-    /// Returns whether this request has arrived, relying on ids arriving in ascending order.
-    pub(super) fn has_seen(&self, id: RequestId) -> bool {
-        self.highest.is_some_and(|highest| id <= highest)
     }
 }
