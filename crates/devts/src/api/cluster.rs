@@ -190,7 +190,8 @@ impl Cluster {
     /// # Cancel safety
     ///
     /// This method is not cancel safe. Once the future has been polled, the handler may run even if the
-    /// future is dropped. Its reply is then discarded.
+    /// future is dropped, and its reply is then discarded. Dropping the future frees the request's slot at
+    /// the peer, which skips the request if it is waiting behind other work.
     ///
     /// # Examples
     ///

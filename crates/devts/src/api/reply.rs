@@ -10,7 +10,7 @@ use crate::sync::scope::Scope;
 use bytes::Bytes;
 use devts_codec::encode::{self, Codec, Encode, EncodeError};
 use devts_codec::schema::{self, AnyValue, Check, RoundTripFn, ValueToSend};
-use devts_proto::engine::{Outcome, RequestError};
+use devts_proto::engine::{Interest, Outcome, RequestError};
 use devts_proto::{Instant, Life, RequestId};
 use serde::Serialize;
 use std::fmt;
@@ -54,10 +54,12 @@ impl Replier {
     /// Returns whether the requester is still waiting, as far as this node can tell.
     fn is_awaited(&self) -> bool {
         match &self.to {
-            Some(Requester::Peer(peer, _)) => {
+            Some(Requester::Peer(peer, request)) => {
                 let is_member =
                     self.core.views.view().member(peer.node).is_some_and(|member| member.life() == *peer);
-                is_member && Instant::from_origin(self.core.runtime.now()) < self.deadline
+                is_member
+                    && self.core.interests.get(Some(*peer), *request) != Interest::Cancelled
+                    && Instant::from_origin(self.core.runtime.now()) < self.deadline
             }
             Some(Requester::Own(tx)) => !tx.is_closed(),
             None => false,
@@ -225,8 +227,10 @@ impl<R: Serialize> Reply<R> {
 
     /// Returns whether a requester is still waiting for the reply.
     ///
-    /// This is `false` if the event was not a request, or if the request has timed out. A node that holds
-    /// tokens for a long time can use it to discard stale ones.
+    /// This is `false` if the event was not a request, if the request has timed out, or if the requester has
+    /// dropped its future. A node that holds tokens for a long time should use it to discard stale ones. Once
+    /// it holds more than 256 (`engine.requests`) that one peer has dropped for one event type, that peer's
+    /// further requests of the type fail with `Busy`.
     pub fn is_awaited(&self) -> bool {
         self.replier.as_ref().is_some_and(Replier::is_awaited)
     }

@@ -61,6 +61,12 @@ impl<'a, E: Event> Request<'a, E> {
     pub(crate) fn is_unsent(&self) -> bool {
         self.event.is_some()
     }
+
+    /// Declares a request that has been sent a straggler. Its receiver may then refuse it in favour of this
+    /// node's other requests.
+    pub(crate) fn leave_behind(&mut self) {
+        self.pending.leave_behind();
+    }
 }
 
 impl<E: Event> Future for Request<'_, E> {
@@ -92,6 +98,7 @@ struct PendingRequest<'a> {
     name: &'static str,
     is_background: bool,
     is_dispensable: bool,
+    is_straggler: bool,
     timeout: Duration,
     state: State,
     caller: WaitingCaller<'a>,
@@ -120,12 +127,22 @@ impl<'a> PendingRequest<'a> {
             name,
             is_background,
             is_dispensable: false,
+            is_straggler: false,
             timeout: core.config.request_timeout,
             state: State::Unsent,
             caller: WaitingCaller::new(core),
             timer: None,
             started: None,
             scope: None,
+        }
+    }
+
+    fn leave_behind(&mut self) {
+        self.is_straggler = true;
+        match &self.state {
+            State::Waiting(_, _, Some(own)) => own.leave_behind(),
+            State::Waiting(call, ..) => self.core.command(Command::LeaveBehind { to: self.to, call: *call }),
+            _ => {}
         }
     }
 
@@ -177,10 +194,10 @@ impl<'a> PendingRequest<'a> {
         let started = *self.started.get_or_insert_with(|| Instant::from_origin(core.runtime.now()));
         let deadline = started + self.timeout;
         let started = (!self.is_background).then_some(started);
-        let command = RequestCommand { call, deadline, started, in_turn, tx };
+        let command = RequestCommand { call, deadline, started, in_turn, is_straggler: false, tx };
         match self.core.call(self.to, event, &mut Some(CallKind::Request(command)), self.caller.caller(cx)) {
             Ok(()) => {
-                let own = (self.to == self.core.node).then(|| OwnRequest::new(self.core));
+                let own = (self.to == self.core.node).then(|| OwnRequest::new(self.core, call));
                 self.state = State::Waiting(call, rx, own);
                 Poll::Ready(Ok(()))
             }
@@ -275,7 +292,10 @@ impl<'a> PendingRequest<'a> {
 
 impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
-        if let State::Waiting(call, ..) = self.state {
+        // A straggler is dropped only when this node stops, and should still reach its replica.
+        if let State::Waiting(call, _, None) = self.state
+            && !self.is_straggler
+        {
             self.core.command(Command::Cancel { to: self.to, call });
         }
     }

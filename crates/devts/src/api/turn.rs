@@ -6,6 +6,7 @@ use crate::api::event_reader::EventReader;
 use crate::api::reply::{Deferred, Replier, Reply, UNTYPED};
 use crate::node_core::Core;
 use crate::node_core::outcomes::EventId;
+use crate::node_core::overload::DueRequest;
 use crate::queues::command::Command;
 use crate::queues::mailbox::PeerCall;
 use devts_codec::encode::{Codec, CodecError, DecodeError};
@@ -39,6 +40,8 @@ pub(crate) struct Turn {
     pub(crate) calls: VecDeque<PeerCall>,
     /// Whether an overload refuses requests of this type.
     pub(crate) may_refuse: bool,
+    /// See [`DueRequest::urgent`].
+    pub(crate) urgent: Option<RequestId>,
     /// Caches a failed subscriber lookup: the number of subscribed event types at the time when this type was
     /// found to have no subscriber. If that number has changed since, the type may have gained a subscriber.
     pub(crate) unfollowed: usize,
@@ -73,6 +76,7 @@ impl Turn {
             reply: UNTYPED,
             calls: VecDeque::new(),
             may_refuse: false,
+            urgent: None,
             unfollowed: 0,
             deferred: None,
             opened: None,
@@ -87,15 +91,17 @@ impl Turn {
         self.replier.iter_mut().for_each(|replier| replier.read = reply);
     }
 
-    /// Makes `call` the current call. If its deadline has passed or the node is overloaded, responds with an
-    /// error instead and returns `false`.
+    /// Makes `call` the current call. If it has expired, was cancelled or is a part of an overload, responds
+    /// with an error instead and returns `false`.
     pub(crate) fn begin_call(&mut self, core: &Arc<Core>, call: PeerCall) -> bool {
         let PeerCall { request, body, .. } = call;
         if let Some((request, times)) = request {
             let mut replier =
                 Replier::to_peer(core.clone(), self.codec, (self.from, request), times.deadline);
             let now = Instant::from_origin(self.began);
-            if self.may_refuse && core.must_refuse(times, now) {
+            let Turn { from, may_refuse, urgent, .. } = *self;
+            if core.must_refuse(DueRequest { from: Some(from), id: request, times, may_refuse, urgent }, now)
+            {
                 replier.refuse(Outcome::Busy, "");
                 return false;
             }

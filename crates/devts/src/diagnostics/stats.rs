@@ -150,7 +150,7 @@ pub struct NodeCounters {
     pub failed: u64,
     /// Handlers, hooks and closures that panicked.
     pub panicked: u64,
-    /// Requests that were not handled because they timed out while queued.
+    /// Requests that were not handled because they timed out or were cancelled while queued.
     pub expired: u64,
     /// Connections that were closed immediately because of a limit.
     pub connections_refused: u64,
@@ -167,6 +167,9 @@ pub struct NodeCounters {
     pub slow_turns: u64,
     /// Requests that were refused with `Busy` because the handlers, or the way to a peer, were overloaded.
     pub overloaded: u64,
+    /// Requests of a successful [`request_quorum`](crate::Cluster::request_quorum) that their node has
+    /// refused, or has not answered in time.
+    pub quorum_misses: u64,
 }
 
 impl NodeCounters {
@@ -187,7 +190,8 @@ impl NodeCounters {
                 events_missed events_evicted calls_sent calls_delivered calls_undeliverable requests_busy channels_refused replies_ignored
                 states_refused deadlocks slow pipes pipes_broken frames_relayed bytes_relayed frames_dropped reports_told reports_heard
                 suspected refuted failed rejoined digests_differed;
-            self => undecodable unknown missed panicked expired connections_refused channels_full dials dials_failed untrusted slow_turns overloaded;
+            self => undecodable unknown missed panicked expired connections_refused channels_full dials dials_failed untrusted slow_turns overloaded
+                quorum_misses;
         };
         all.push(("turns_failed", self.failed)); // the engine's `failed` counts members
         all

@@ -177,7 +177,7 @@ impl Dispatch {
             self.replay_journal(stored).await;
         }
         while self.ended.is_none() {
-            if self.backlog.is_empty() || self.core.mailbox.has_others() {
+            if self.must_check_mailbox() {
                 let left = self.backlog.bytes();
                 let waited = self.core.mailbox.swap(&mut self.arrived, left).await;
                 self.now = self.core.runtime.now();
@@ -186,7 +186,7 @@ impl Dispatch {
                 }
                 self.backlog.append(&mut self.arrived, self.now);
             }
-            let Some(item) = self.backlog.pop(self.now) else { continue };
+            let Some(item) = self.backlog.pop(self.now, &self.core.interests) else { continue };
             self.handled += 1;
             self.begin_item(&item);
             self.take(item).await;
@@ -215,6 +215,14 @@ impl Dispatch {
             self.core.stop(cause.clone());
             self.core.set_stop_error(cause);
         }
+    }
+
+    /// Returns whether the next turn may belong to an item that is still in the mailbox.
+    fn must_check_mailbox(&self) -> bool {
+        let mailbox = &self.core.mailbox;
+        self.backlog.is_empty()
+            || mailbox.has_others()
+            || (self.backlog.wants_events() && mailbox.has_items())
     }
 
     /// Yields to other tasks.

@@ -11,10 +11,10 @@ use crate::data::record::skip;
 use crate::event_set::EventSet;
 use crate::message::definitions::namespace;
 use crate::message::rejected::Rejected;
+use crate::node_core::overload::DueRequest;
 use crate::node_core::turn::{Guarded, TurnMarker};
-use crate::queues::command::Replied;
 use crate::queues::endpoint::Endpoint;
-use crate::queues::mailbox::{Item, PeerCall, RequestTimes};
+use crate::queues::mailbox::{Item, PeerCall, RequestToSelf};
 use crate::queues::outbox::HandledOwn;
 use crate::queues::subscribers::Delivery;
 use crate::sync::oneshot::Sender;
@@ -157,9 +157,18 @@ impl Dispatch {
         let (codec, unfollowed, may_refuse) = target.map_or((Codec::Postcard, 0, false), |target| {
             (target.codec, target.unfollowed, target.may_refuse)
         });
+        let urgent = self.backlog.urgent_request();
         let turn = self.node.turn();
-        *turn =
-            Turn { until, codec, unfollowed, may_refuse, began: self.now, calls: more, ..Turn::new(from) };
+        *turn = Turn {
+            until,
+            codec,
+            unfollowed,
+            may_refuse,
+            urgent,
+            began: self.now,
+            calls: more,
+            ..Turn::new(from)
+        };
         if turn.begin_call(&self.core, first) || turn.next_call(&self.core) {
             self.run_turn(Some(from), ty).await;
         }
@@ -189,19 +198,17 @@ impl Dispatch {
         self.release_own(HandledOwn::Call(len));
     }
 
-    pub(super) async fn own_call(
-        &mut self,
-        ty: u16,
-        body: Bytes,
-        request: Option<(Sender<Replied>, RequestTimes)>,
-    ) {
+    pub(super) async fn own_call(&mut self, ty: u16, body: Bytes, request: Option<RequestToSelf>) {
         let len = body.len();
         let target = self.targets.get(None, ty);
         let (codec, may_refuse) =
             target.map_or((Codec::Postcard, false), |target| (target.codec, target.may_refuse));
         let now = Instant::from_origin(self.now);
-        let (reply, times) = request.unzip();
-        let is_refused = may_refuse && times.is_some_and(|times| self.core.must_refuse(times, now));
+        let urgent = self.backlog.urgent_request();
+        let is_refused = request.as_ref().is_some_and(|&RequestToSelf { id, times, .. }| {
+            self.core.must_refuse(DueRequest { from: None, id, times, may_refuse, urgent }, now)
+        });
+        let reply = request.map(|request| request.tx);
         if !reply.as_ref().is_some_and(Sender::is_closed) {
             match reply.map(|tx| Replier::to_own(self.core.clone(), codec, tx)) {
                 Some(replier) if is_refused => replier.refuse(Outcome::Busy, ""),

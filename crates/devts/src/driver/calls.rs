@@ -60,6 +60,16 @@ struct Parked {
     deadline: Instant,
 }
 
+impl Parked {
+    /// Returns this call if it is the request with the call id `call`.
+    fn request(&mut self, call: u64) -> Option<&mut Request> {
+        match &mut self.kind {
+            CallKind::Request(request) if request.call == call => Some(request),
+            _ => None,
+        }
+    }
+}
+
 /// Judges the parked requests of one peer. The peer cannot, because it does not see how long they wait.
 #[derive(Debug, Default)]
 struct Congestion {
@@ -216,7 +226,10 @@ impl Calls {
         };
         match result {
             Ok(Ok(id)) => {
-                let Request { call, tx, .. } = request;
+                let Request { call, tx, is_straggler, .. } = request;
+                if is_straggler {
+                    engine.leave_behind(to, id);
+                }
                 self.requests.entry(to).or_default().push_back(PendingRequest { id, call, tx });
             }
             Ok(Err(CallError::Full)) => return Some(request),
@@ -229,11 +242,27 @@ impl Calls {
 
     /// Cancels a request whose caller has stopped waiting.
     pub(super) fn cancel(&mut self, engine: &mut Engine, to: NodeId, call: u64) {
-        match self.take_request(to, |request| request.call == call) {
-            Some(request) => engine.cancel(to, request.id),
-            None => self.fail_parked(
-                |parked| matches!(&parked.kind, CallKind::Request(request) if request.call == call),
-            ),
+        if let Some(request) = self.take_request(to, |request| request.call == call) {
+            return engine.cancel(to, request.id);
+        }
+        let Some(parked) = self.parked.get_mut(&to) else { return };
+        let at = parked.iter_mut().position(|parked| parked.request(call).is_some());
+        let Some(cancelled) = at.and_then(|at| parked.remove(at)) else { return };
+        if parked.is_empty() {
+            self.parked.remove(&to);
+        }
+        self.free(to, cancelled.body.len());
+    }
+
+    /// Declares a request a straggler. It is usually among the newest.
+    pub(super) fn leave_behind(&mut self, engine: &mut Engine, to: NodeId, call: u64) {
+        let mut parked = self.parked.get_mut(&to).into_iter().flatten().rev();
+        if let Some(request) = parked.find_map(|parked| parked.request(call)) {
+            request.is_straggler = true;
+        } else if let Some(request) =
+            self.requests.get(&to).into_iter().flatten().rfind(|sent| sent.call == call)
+        {
+            engine.leave_behind(to, request.id);
         }
     }
 
@@ -274,18 +303,17 @@ impl Calls {
     /// Fails the parked requests whose deadline has passed.
     pub(super) fn expire(&mut self, now: Instant) {
         if now >= self.next_deadline {
-            self.fail_parked(|parked| parked.deadline <= now);
+            self.fail_expired(now);
             let deadlines = self.parked.values().flatten().map(|parked| parked.deadline);
             self.next_deadline = deadlines.min().unwrap_or(Instant::NEVER);
         }
     }
 
-    /// Removes the matching parked calls, and fails them if they are requests.
-    fn fail_parked(&mut self, ends: impl Fn(&Parked) -> bool) {
+    fn fail_expired(&mut self, now: Instant) {
         let accepted = &mut self.accepted;
         self.parked.retain(|to, parked| {
             let (ended, left): (VecDeque<_>, VecDeque<_>) =
-                std::mem::take(parked).into_iter().partition(&ends);
+                std::mem::take(parked).into_iter().partition(|parked| parked.deadline <= now);
             for Parked { body, kind, .. } in ended {
                 accepted.push((*to, body.len() + OVERHEAD));
                 if let CallKind::Request(request) = kind {

@@ -86,7 +86,9 @@ impl Driver {
         match command {
             Command::Call { to, ty, body, kind } => calls.call(engine, now, (to, ty), &bodies[body], kind),
             Command::Cancel { to, call } => calls.cancel(engine, to, call),
+            Command::LeaveBehind { to, call } => calls.leave_behind(engine, to, call),
             Command::Reply { to, request, outcome, body } => {
+                self.core.interests.remove(Some(to), request);
                 engine.reply(to, request, outcome, &bodies[body])
             }
             Command::ReplyOwn { tx, reply } => tx.send(reply),

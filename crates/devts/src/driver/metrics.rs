@@ -50,9 +50,16 @@ const COUNTERS: Table<NodeCounters, u64> = &[
     ("devts_requests_overloaded_total", "requests that this node refused because it was overloaded", |all| {
         all.overloaded
     }),
-    ("devts_requests_expired_total", "requests whose timeout passed before their turn came", |all| {
-        all.expired
-    }),
+    (
+        "devts_requests_expired_total",
+        "requests that timed out or were cancelled before their turn came",
+        |all| all.expired,
+    ),
+    (
+        "devts_quorum_misses_total",
+        "requests of a successful `request_quorum` that missed their node",
+        |all| all.quorum_misses,
+    ),
     ("devts_deadlocks_total", "deadlocks between handlers", |all| all.engine.deadlocks),
     ("devts_turns_slow_total", "turns that took a second or more", |all| all.slow_turns),
     ("devts_turns_failed_total", "turns whose handler returned an error", |all| all.failed),

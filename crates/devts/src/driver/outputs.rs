@@ -127,6 +127,9 @@ impl Driver {
                     self.call(now, from, call, cost);
                 }
             }
+            Output::Interest { from, request, interest } => {
+                self.core.interests.set(Some(from), request, interest)
+            }
             Output::Reply { from, request, result } => self.calls.replied(from, request, result),
             Output::Undeliverable { to, why, types, receipts } => {
                 types.into_iter().for_each(|ty| self.undeliverable(to, ty, why));

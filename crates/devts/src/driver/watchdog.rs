@@ -150,7 +150,7 @@ impl Driver {
         let mut has_expired = false;
         let mut closures = 0;
         self.core.mailbox.each(|item| {
-            has_expired |= item.has_expired_request(now);
+            has_expired |= item.requests().any(|(_, times)| now >= times.deadline);
             closures += usize::from(matches!(item, Item::Job(_)));
         });
         has_expired || closures >= MAX_CLOSURES

@@ -15,7 +15,7 @@ pub(crate) mod lookups;
 mod metrics;
 pub(crate) mod outcomes;
 pub(crate) mod outgoing;
-mod overload;
+pub(crate) mod overload;
 pub(crate) mod rounds;
 pub(crate) mod seed_fault;
 pub(crate) mod stop_deadline;
@@ -46,20 +46,22 @@ use crate::node_core::lifecycle::Lifecycle;
 use crate::node_core::lookups::Lookups;
 use crate::node_core::metrics::Metrics;
 use crate::node_core::outcomes::Outcomes;
+use crate::node_core::overload::Overloads;
 use crate::node_core::rounds::Rounds;
 use crate::node_core::tasks::Tasks;
 use crate::queues::command::Command;
+use crate::queues::interests::Interests;
 use crate::queues::mailbox::Mailbox;
 use crate::queues::messages::MessageSchemas;
 use crate::queues::outbox::{Bounds, Gate, Outbox};
-use crate::queues::overload::Overload;
 use crate::queues::report::Report;
 use crate::queues::subscribers::Subscribers;
 use crate::sync::latch::Latch;
 use crate::sync::lock;
 use crate::sync::oneshot::Sender;
-use devts_proto::NodeId;
+use devts_proto::engine::Interest;
 use devts_proto::sorted::SortedMap;
+use devts_proto::{NodeId, RequestId};
 use devts_rt::{BoxFuture, Runtime, Transport};
 use futures_util::future::AbortHandle;
 use std::any::{Any, TypeId};
@@ -97,6 +99,7 @@ pub(crate) struct Core {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) lookups: Lookups,
     pub(crate) mailbox: Mailbox,
+    pub(crate) interests: Interests,
     /// The waker of the driver.
     pub(crate) driver: DriverWaker,
     pub(crate) views: Arc<Views>,
@@ -125,7 +128,7 @@ pub(crate) struct Core {
     pub(crate) monitor: Arc<dyn Observer>,
     pub(crate) metrics: Metrics,
     outbox: Mutex<Outbox>,
-    overload: Mutex<Overload>,
+    overloads: Mutex<Overloads>,
     reports: Mutex<Vec<Report>>,
     lifecycle: Mutex<Lifecycle>,
     /// Whether `lifecycle` is past its running stage. Every shared read checks this, so it takes no lock.
@@ -146,19 +149,28 @@ pub(crate) struct Core {
 
 /// Counts a pending request from this node to itself until it is dropped.
 #[derive(Debug)]
-pub(crate) struct OwnRequest(Arc<Core>);
+pub(crate) struct OwnRequest {
+    core: Arc<Core>,
+    id: RequestId,
+}
 
 impl OwnRequest {
-    pub(crate) fn new(core: &Arc<Core>) -> OwnRequest {
+    pub(crate) fn new(core: &Arc<Core>, call: u64) -> OwnRequest {
         core.own_requests.fetch_add(1, Relaxed);
-        OwnRequest(core.clone())
+        OwnRequest { core: core.clone(), id: RequestId(call) }
+    }
+
+    pub(crate) fn leave_behind(&self) {
+        self.core.interests.set(None, self.id, Interest::Straggler);
     }
 }
 
 impl Drop for OwnRequest {
     fn drop(&mut self) {
-        if self.0.own_requests.fetch_sub(1, Relaxed) == 1 && self.0.is_stopping() {
-            self.0.driver.wake();
+        let core = &self.core;
+        core.interests.remove(None, self.id);
+        if core.own_requests.fetch_sub(1, Relaxed) == 1 && core.is_stopping() {
+            core.driver.wake();
         }
     }
 }
@@ -208,6 +220,7 @@ impl Core {
             transport: parts.transport,
             lookups: Lookups::default(),
             mailbox: Mailbox::default(),
+            interests: Interests::default(),
             driver: DriverWaker::default(),
             views: Views::new(),
             messages: MessageSchemas::default(),
@@ -230,7 +243,7 @@ impl Core {
             monitor: parts.monitor,
             metrics: Metrics::new(),
             outbox: Mutex::new(Outbox::new(bounds)),
-            overload: Mutex::default(),
+            overloads: Mutex::default(),
             reports: Mutex::default(),
             lifecycle: Mutex::default(),
             is_stopping: AtomicBool::new(false),

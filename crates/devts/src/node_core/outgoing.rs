@@ -8,14 +8,14 @@ use crate::message::definitions::{self, EventType};
 use crate::message::event::Event;
 use crate::queues::command::{CallKind, Command};
 use crate::queues::endpoint::Opening;
-use crate::queues::mailbox::{Item, RequestTimes};
+use crate::queues::mailbox::{Item, RequestTimes, RequestToSelf};
 use crate::queues::outbox::{Caller, Outbox, Refused};
 use crate::traces::{self, TRACEPARENT, TraceContext};
 use bytes::Bytes;
 use devts_codec::encode::{Codec, CodecError, Encode, has_field_names};
 use devts_codec::schema::{self, AnyValue, Check, ValueToSend};
 use devts_proto::claim::TypeEntry;
-use devts_proto::{Instant, NodeId};
+use devts_proto::{Instant, NodeId, RequestId};
 use std::any::TypeId;
 use std::sync::MutexGuard;
 
@@ -327,7 +327,8 @@ impl Core {
         let (request, receipt) = match kind.take() {
             Some(CallKind::Request(request)) => {
                 let arrived = Instant::from_origin(self.runtime.now());
-                (Some((request.tx, RequestTimes { arrived, deadline: request.deadline })), None)
+                let times = RequestTimes { arrived, deadline: request.deadline };
+                (Some(RequestToSelf { id: RequestId(request.call), times, tx: request.tx }), None)
             }
             Some(CallKind::Send(receipt)) => (None, receipt),
             Some(CallKind::Open(opening)) => {

@@ -42,7 +42,7 @@ pub(crate) enum CallKind {
 /// The metadata of a request.
 #[derive(Debug)]
 pub(crate) struct Request {
-    /// The call id, unique within this node. Used by [`Command::Cancel`].
+    /// The call id, unique within this node. Used by [`Command::Cancel`] and [`Command::LeaveBehind`].
     pub(crate) call: u64,
     pub(crate) deadline: Instant,
     /// When the caller has started to wait. `None` for a background request, which no overload refuses.
@@ -50,6 +50,8 @@ pub(crate) struct Request {
     /// Whether the request was made by a handler, hook or closure, which blocks dispatch until the reply
     /// arrives.
     pub(crate) in_turn: bool,
+    /// Set if [`Command::LeaveBehind`] comes before the engine has accepted the request.
+    pub(crate) is_straggler: bool,
     pub(crate) tx: Sender<Replied>,
 }
 
@@ -63,6 +65,11 @@ pub(crate) enum Command {
         kind: CallKind,
     },
     Cancel {
+        to: NodeId,
+        call: u64,
+    },
+    /// Declares a request a straggler.
+    LeaveBehind {
         to: NodeId,
         call: u64,
     },

@@ -44,6 +44,15 @@ pub(crate) struct PeerCall {
     pub(crate) cost: usize,
 }
 
+/// A request from this node to itself.
+#[derive(Debug)]
+pub(crate) struct RequestToSelf {
+    /// The call id.
+    pub(crate) id: RequestId,
+    pub(crate) times: RequestTimes,
+    pub(crate) tx: Sender<Replied>,
+}
+
 /// The state of the cluster at the time when this node joined it.
 #[derive(Debug, Default)]
 pub(crate) struct JoinPoint {
@@ -101,7 +110,7 @@ pub(crate) enum Item {
     /// A call from a peer that opens a channel.
     Open { from: Life, ty: u16, body: Bytes, endpoint: Arc<Endpoint>, cost: usize },
     /// A send or request from this node to itself.
-    OwnCall { ty: u16, body: Bytes, request: Option<(Sender<Replied>, RequestTimes)> },
+    OwnCall { ty: u16, body: Bytes, request: Option<RequestToSelf> },
     /// A call that opens a channel from this node to itself.
     OwnOpen { ty: u16, body: Bytes, endpoint: Arc<Endpoint> },
     /// A membership change or other notification for the `peer` hook.
@@ -183,14 +192,14 @@ impl Item {
         )
     }
 
-    /// Returns whether the item has a request whose deadline has passed.
-    pub(crate) fn has_expired_request(&self, now: Instant) -> bool {
-        let has_expired = |call: &PeerCall| call.request.is_some_and(|(_, times)| now >= times.deadline);
-        match self {
-            Item::Calls { first, more, .. } => has_expired(first) || more.iter().any(has_expired),
-            Item::OwnCall { request: Some((_, times)), .. } => now >= times.deadline,
-            _ => false,
-        }
+    /// Returns the requests among the item's calls.
+    pub(crate) fn requests(&self) -> impl Iterator<Item = (RequestId, RequestTimes)> {
+        let (first, more) = match self {
+            Item::Calls { first, more, .. } => (first.request, Some(more)),
+            Item::OwnCall { request: Some(request), .. } => (Some((request.id, request.times)), None),
+            _ => (None, None),
+        };
+        first.into_iter().chain(more.into_iter().flatten().filter_map(|call| call.request))
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -221,6 +230,8 @@ pub(crate) struct Mailbox {
     dispatch: AtomicWaker,
     /// Whether the mailbox holds items other than peer events.
     others: AtomicBool,
+    /// Whether the mailbox holds any item.
+    any: AtomicBool,
     /// The total size of the unhandled events whose flow control credit has already been returned.
     held: AtomicUsize,
 }
@@ -257,6 +268,7 @@ impl Mailbox {
         // Dispatch sleeps only on an empty mailbox, so only the first item needs to wake it.
         let asleep = waiting.items.is_empty();
         add(&mut waiting.items);
+        self.any.store(!waiting.items.is_empty(), Relaxed);
         if others {
             self.others.store(true, Relaxed);
         }
@@ -274,6 +286,10 @@ impl Mailbox {
         self.others.load(Relaxed)
     }
 
+    pub(crate) fn has_items(&self) -> bool {
+        self.any.load(Relaxed)
+    }
+
     /// Waits for items and moves all of them into `taken`. Returns whether it had to wait. `left` is the size
     /// of dispatch's backlog, for the statistics.
     pub(crate) async fn swap(&self, taken: &mut VecDeque<Item>, left: usize) -> bool {
@@ -289,6 +305,7 @@ impl Mailbox {
             }
             std::mem::swap(&mut waiting.items, taken);
             self.others.store(false, Relaxed);
+            self.any.store(false, Relaxed);
             Poll::Ready(waited)
         })
         .await

@@ -3,6 +3,7 @@
 pub(crate) mod batch;
 pub(crate) mod command;
 pub(crate) mod endpoint;
+pub(crate) mod interests;
 pub(crate) mod mailbox;
 pub(crate) mod messages;
 pub(crate) mod outbox;

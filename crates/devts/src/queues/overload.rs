@@ -40,7 +40,7 @@ impl Waiting {
     }
 
     /// Returns whether the call has waited so little that no queue refuses it.
-    fn is_recent(self) -> bool {
+    pub(crate) fn is_recent(self) -> bool {
         self.waited < self.timeout / 10
     }
 }
@@ -90,6 +90,11 @@ impl Overload {
             lateness.is_overload = lateness.rounds >= ROUNDS && now >= lateness.counts_from;
         }
         lateness.is_overload
+    }
+
+    /// Returns whether earlier calls can still affect the verdict on the next one.
+    pub(crate) fn has_late_calls(&self, now: Duration) -> bool {
+        self.0.values().any(|lateness| now < lateness.ends_at)
     }
 
     /// Returns whether the queue has been refusing calls lately.

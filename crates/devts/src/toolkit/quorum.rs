@@ -1,6 +1,7 @@
 //! A request to several nodes that completes at a quorum of replies.
 
 use super::lazy::Lazy;
+use super::requests::is_leaving;
 use crate::api::cluster::Cluster;
 use crate::api::request::{Request, RequestError};
 use crate::message::event::Event;
@@ -9,6 +10,7 @@ use crate::sync::oneshot::{Sender, oneshot};
 use devts_proto::NodeId;
 use futures_util::FutureExt;
 use futures_util::future::{Either, select};
+use log::Level;
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -22,9 +24,10 @@ impl Cluster {
     /// The list may include this node, and a node that is listed twice counts once. Nothing is retried.
     ///
     /// The remaining requests continue in the background until their [timeout](RequestQuorum::timeout), so a
-    /// write normally reaches every replica. Their outcome is not reported. A node whose outgoing buffer is
-    /// still full when this call returns is left out, which is logged and counted as an overload. Your store
-    /// has to repair such replicas, as it has to repair those that were down.
+    /// write normally reaches every replica. A node that cannot keep up refuses them before it refuses any
+    /// other request of this node, and one whose outgoing buffer is still full when this call returns is left
+    /// out. Each request that misses its node is logged and counted in
+    /// [`quorum_misses`](crate::stats::NodeCounters::quorum_misses). Your store has to repair such replicas.
     ///
     /// # Errors
     ///
@@ -134,26 +137,48 @@ impl Round {
         let request =
             move |to: &NodeId| (*to, cluster.request(*to, event.clone()).timeout(self.timeout).dispensable());
         let mut pending: Vec<_> = self.nodes.iter().map(request).collect();
-        let outcome = self.decide(&mut pending).await;
-        verdict.send(outcome);
-        // No caller waits for the rest, so only the outbox keeps them from piling up behind a slow node.
-        for (node, _) in pending.extract_if(.., |(_, request)| request.is_unsent()) {
-            self.cluster.core.report_overload_of(node);
+        let (replies, errors) = self.decide(&mut pending).await;
+        // In a turn, a request does not wait for a full buffer.
+        for (node, _) in errors.iter().filter(|(_, error)| matches!(error, RequestError::Full { .. })) {
+            cluster.core.report_overload_of(*node);
         }
-        for (_, request) in pending {
-            _ = request.await;
+        // No caller waits for the rest, so only the outbox keeps them from piling up behind a slow node.
+        let unsent = pending.extract_if(.., |(_, request)| request.is_unsent());
+        let left_out: Vec<NodeId> = unsent.map(|(node, _)| node).collect();
+        left_out.iter().for_each(|node| cluster.core.report_overload_of(*node));
+        pending.iter_mut().for_each(|(_, request)| request.leave_behind());
+
+        let has_quorum = replies.len() >= self.quorum;
+        if has_quorum {
+            errors.iter().for_each(|(node, error)| self.report_miss(E::NAME, *node, error));
+            left_out.iter().for_each(|&to| self.report_miss(E::NAME, to, &RequestError::Full { to }));
+            verdict.send(Ok(replies));
+        } else {
+            verdict.send(Err(self.no_quorum(errors.into_iter().map(|(_, error)| error).collect())));
+        }
+        for (node, request) in pending {
+            // After `NoQuorum`, the caller knows that the write is incomplete.
+            if let Err(error) = request.await
+                && has_quorum
+            {
+                self.report_miss(E::NAME, node, &error);
+            }
         }
     }
 
-    /// Waits until the quorum is reached or out of reach. Completed requests are removed from `pending`.
-    async fn decide<E: Event>(&self, pending: &mut Vec<(NodeId, Request<'_, E>)>) -> Verdict<E> {
+    /// Waits until the quorum is reached or out of reach, and returns the replies and the errors so far.
+    /// Their requests are removed from `pending`.
+    async fn decide<E: Event>(
+        &self,
+        pending: &mut Vec<(NodeId, Request<'_, E>)>,
+    ) -> (Vec<(NodeId, E::Reply)>, Vec<(NodeId, RequestError)>) {
         let mut replies = Vec::new();
         let mut errors = Vec::new();
         poll_fn(|cx| {
             pending.retain_mut(|(node, request)| {
                 match request.poll_unpin(cx) {
                     Poll::Ready(Ok(reply)) => replies.push((*node, reply)),
-                    Poll::Ready(Err(error)) => errors.push(error),
+                    Poll::Ready(Err(error)) => errors.push((*node, error)),
                     Poll::Pending => return true,
                 }
                 false
@@ -162,12 +187,20 @@ impl Round {
             if is_decided { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
-        // In a turn, a request does not wait for a full buffer.
-        for error in &errors {
-            if let RequestError::Full { to } = error {
-                self.cluster.core.report_overload_of(*to);
-            }
+        (replies, errors)
+    }
+
+    /// Counts and logs the failure of a request that no caller learns of.
+    fn report_miss(&self, name: &str, node: NodeId, error: &RequestError) {
+        // The request has arrived, and its handler has run.
+        if matches!(error, RequestError::Remote { .. } | RequestError::Decode { .. }) {
+            return;
         }
-        if replies.len() >= self.quorum { Ok(replies) } else { Err(self.no_quorum(errors)) }
+        let core = &self.cluster.core;
+        core.counted().quorum_misses += 1;
+        // A departure is part of every deployment, and has a log line of its own.
+        let level = if is_leaving(&self.cluster, node) { Level::Info } else { Level::Warn };
+        let text = format!("`{name}` has reached its quorum, but node {node} may have missed it: {error}");
+        core.log_problem(level, "devts::node", &format!("quorum miss {name} {level}"), text);
     }
 }

@@ -21,6 +21,7 @@ mod codecs;
 mod crashes;
 mod data_directories;
 mod disk_writes;
+mod dropped_requests;
 mod errors;
 mod events_by_kind;
 mod everywhere;

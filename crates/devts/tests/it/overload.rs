@@ -1,12 +1,14 @@
-//! Tests that a node which gets more requests than it can serve refuses only the excess. Runs in virtual
-//! time.
+//! Tests that a node which gets more requests than it can serve refuses only the excess, and only to the
+//! senders that cause it. Runs in virtual time.
 
 use crate::common::load::{Outcome, offer};
 use devts::errors::RequestError;
 use devts::sim::World;
-use devts::{Context, Event, Node, NodeHandle};
-use futures_util::future::join_all;
+use devts::{Context, Event, Node, NodeHandle, NodeId};
+use futures_util::future::{Either, join_all, select};
+use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
+use std::pin::pin;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -26,7 +28,18 @@ struct Ping;
 #[event("worker.upload", reply = ())]
 struct Upload(String);
 
-struct Worker;
+#[derive(Clone, Serialize, Deserialize, Event)]
+#[event("worker.noted")]
+struct Noted;
+
+#[derive(Serialize, Deserialize, Event)]
+#[event("worker.count_notes", reply = u32)]
+struct CountNotes;
+
+#[derive(Default)]
+struct Worker {
+    notes: u32,
+}
 
 #[devts::node("worker")]
 impl Node for Worker {
@@ -40,6 +53,15 @@ impl Node for Worker {
     }
     #[on]
     fn ping(&mut self, _: Ping) {}
+    #[on]
+    async fn noted(&mut self, _: Noted, cx: &mut Context<Self>) {
+        cx.sleep(SECOND / CAPACITY).await;
+        self.notes += 1;
+    }
+    #[on]
+    fn count_notes(&mut self, _: CountNotes) -> u32 {
+        self.notes
+    }
 }
 
 fn with_workers(test: impl AsyncFnOnce(&World, &[NodeHandle<Worker>])) {
@@ -47,7 +69,13 @@ fn with_workers(test: impl AsyncFnOnce(&World, &[NodeHandle<Worker>])) {
     let scenario = async {
         let mut nodes = Vec::new();
         for name in ["n0", "n1", "n2"] {
-            nodes.push(devts::join("n0:4000", Worker).runtime(world.machine(name)).bind(4000).await.unwrap());
+            nodes.push(
+                devts::join("n0:4000", Worker::default())
+                    .runtime(world.machine(name))
+                    .bind(4000)
+                    .await
+                    .unwrap(),
+            );
         }
         world.sleep(SECOND).await;
         test(&world, &nodes).await;
@@ -147,5 +175,109 @@ fn overload_refuses_no_background_request() {
         };
         assert!(offer(world, &[(CAPACITY, 20)], request).await.slowest_from(10) < 5 * SECOND);
         assert!(nodes[0].stats().await.unwrap().counted.overloaded > 0);
+    });
+}
+
+/// Keeps `at_once` requests with a long timeout in flight, until it is dropped.
+async fn import(from: &NodeHandle<Worker>, to: NodeId, at_once: usize) {
+    let request = async |_| from.request(to, Work(SECOND / 25)).timeout(600 * SECOND).await.unwrap();
+    stream::iter(0..).for_each_concurrent(at_once, request).await;
+}
+
+/// Runs `quiet` while `noise` lasts, which must be longer.
+async fn beside<T>(noise: impl Future, quiet: impl Future<Output = T>) -> T {
+    match select(pin!(noise), pin!(quiet)).await {
+        Either::Left(_) => panic!("the noise has ended too early"),
+        Either::Right((result, _)) => result,
+    }
+}
+
+#[test]
+fn import_or_flood_delays_only_its_own_sender() {
+    // The first node is the one that is overloaded, so it takes both roles too.
+    for (noisy, quiet, is_import) in [(1, 2, true), (1, 2, false), (0, 2, true), (1, 0, true), (0, 2, false)]
+    {
+        with_workers(async |world, nodes| {
+            let to = nodes[0].id();
+            let request = async |from: usize| outcome(nodes[from].request(to, Work(SECOND / 25)).await);
+            let noise = async {
+                match is_import {
+                    true => import(&nodes[noisy], to, 200).await,
+                    false => _ = offer(world, &[(50, 60)], async |_| request(noisy).await).await,
+                }
+            };
+            let calls = beside(noise, offer(world, &[(2, 30)], async |_| request(quiet).await)).await;
+            assert!(calls.slowest_from(0) < SECOND / 4, "{noisy}, {quiet}, {is_import}");
+        });
+    }
+}
+
+#[test]
+fn burst_of_a_quiet_sender_waits_for_its_turn_during_an_overload() {
+    with_workers(async |world, nodes| {
+        let request = |from: usize| nodes[from].request(nodes[0].id(), Work(SECOND / CAPACITY));
+        let flood = offer(world, &[(3 * CAPACITY, 30)], async |_| outcome(request(1).await));
+        let burst = async {
+            world.sleep(15 * SECOND).await;
+            assert!(nodes[0].counted().overloaded > 0);
+            join_all((0..CAPACITY).map(|_| request(2))).await
+        };
+        assert!(beside(flood, burst).await.iter().all(Result::is_ok));
+    });
+}
+
+#[test]
+fn many_rare_callers_are_an_overload_too() {
+    let world = World::new(1);
+    let scenario = async {
+        let mut nodes = Vec::new();
+        for number in 0..20 {
+            let machine = world.machine(&format!("n{number}"));
+            nodes.push(devts::join("n0:4000", Worker::default()).runtime(machine).bind(4000).await.unwrap());
+        }
+        world.sleep(SECOND).await;
+        // Each sender calls every four seconds, and the node can serve half of the calls.
+        let request = async |number: usize| {
+            outcome(nodes[number % nodes.len()].request(nodes[0].id(), Work(2 * SECOND / 5)).await)
+        };
+        let served = offer(&world, &[(5, 100)], request).await.served_in(0..100);
+        assert!(served >= 225, "{served}");
+    };
+    world.block_on(scenario).unwrap();
+}
+
+#[test]
+fn events_pass_an_import_and_precede_the_later_calls_of_their_emitter() {
+    with_workers(async |world, nodes| {
+        let rounds = async {
+            world.sleep(SECOND).await;
+            for round in 1..=10 {
+                let start = world.now();
+                for _ in 0..3 {
+                    nodes[2].emit(Noted).await.unwrap();
+                }
+                // A call can overtake events on the wire, so let them arrive.
+                world.sleep(SECOND / 200).await;
+                assert_eq!(nodes[2].request(nodes[0].id(), CountNotes).await, Ok(3 * round));
+                assert!(world.now() - start < SECOND / 2);
+            }
+        };
+        beside(import(&nodes[1], nodes[0].id(), 200), rounds).await;
+    });
+}
+
+#[test]
+fn event_does_not_wait_for_a_burst_of_requests() {
+    with_workers(async |world, nodes| {
+        let work = || nodes[1].request(nodes[0].id(), Work(SECOND / 25)).timeout(60 * SECOND);
+        let event = async {
+            world.sleep(SECOND).await;
+            let mut notes = nodes[0].follow::<Noted>();
+            let start = world.now();
+            nodes[2].emit(Noted).await.unwrap();
+            notes.next().await.unwrap();
+            world.now() - start
+        };
+        assert!(beside(join_all((0..200).map(|_| work())), event).await < SECOND / 4);
     });
 }

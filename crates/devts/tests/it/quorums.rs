@@ -1,8 +1,10 @@
 //! Tests `request_quorum` with slow, failing and absent replicas. Runs in virtual time.
 
+use crate::common::load::{Outcome, offer};
 use devts::errors::RequestError;
 use devts::sim::World;
 use devts::{Bytes, Context, Error, Event, Node, NodeHandle, NodeId, Result};
+use futures_util::future::join;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -30,7 +32,7 @@ impl Node for Replica {
 }
 
 /// The handler of the last replica takes a second.
-fn with_replicas(test: impl AsyncFnOnce(&[NodeHandle<Replica>], [NodeId; 3])) {
+fn with_replicas(test: impl AsyncFnOnce(&World, &[NodeHandle<Replica>], [NodeId; 3])) {
     let world = World::new(1);
     let scenario = async {
         let mut nodes = Vec::new();
@@ -40,7 +42,7 @@ fn with_replicas(test: impl AsyncFnOnce(&[NodeHandle<Replica>], [NodeId; 3])) {
                 .push(devts::join("n1:4000", replica).runtime(world.machine(name)).bind(4000).await.unwrap());
         }
         world.sleep(SECOND).await;
-        test(&nodes, [0, 1, 2].map(|index| nodes[index].id())).await;
+        test(&world, &nodes, [0, 1, 2].map(|index| nodes[index].id())).await;
     };
     world.block_on(scenario).unwrap();
 }
@@ -48,7 +50,7 @@ fn with_replicas(test: impl AsyncFnOnce(&[NodeHandle<Replica>], [NodeId; 3])) {
 #[test]
 fn quorum_does_not_wait_for_a_slow_replica_which_still_gets_the_request() {
     for caller in [0, 2] {
-        with_replicas(async |nodes, ids| {
+        with_replicas(async |_, nodes, ids| {
             let node = &nodes[caller];
             let start = node.now();
             for number in 1..=3 {
@@ -66,7 +68,7 @@ fn quorum_does_not_wait_for_a_slow_replica_which_still_gets_the_request() {
 
 #[test]
 fn call_fails_as_soon_as_the_quorum_is_out_of_reach() {
-    with_replicas(async |nodes, ids| {
+    with_replicas(async |_, nodes, ids| {
         let node = &nodes[0];
         nodes[1].with(|replica, _| replica.is_broken = true).await.unwrap();
         assert_eq!(node.request_quorum(ids, 2, Write::default()).await.unwrap(), [(ids[0], 1), (ids[2], 1)]);
@@ -86,7 +88,7 @@ fn call_fails_as_soon_as_the_quorum_is_out_of_reach() {
 
 #[test]
 fn turn_can_wait_for_a_quorum_of_other_nodes_only() {
-    with_replicas(async |nodes, ids| {
+    with_replicas(async |_, nodes, ids| {
         let in_turn =
             |ids: Vec<_>| nodes[0].call(|_, cx| Box::pin(cx.request_quorum(ids, 1, Write::default())));
         assert!(matches!(in_turn(ids.into()).await.unwrap(), Err(RequestError::Deadlock { .. })));
@@ -96,11 +98,65 @@ fn turn_can_wait_for_a_quorum_of_other_nodes_only() {
 
 #[test]
 fn requests_do_not_pile_up_behind_a_slow_replica() {
-    with_replicas(async |nodes, ids| {
+    with_replicas(async |_, nodes, ids| {
         for _ in 0..40 {
             nodes[0].request_quorum(ids, 2, Write(vec![0; 1 << 20].into())).await.unwrap();
         }
         let left_out = nodes[0].stats().await.unwrap().counted.overloaded;
         assert!((25..40).contains(&left_out), "{left_out}");
+    });
+}
+
+#[test]
+fn stragglers_fail_no_other_request_and_those_that_are_lost_are_counted() {
+    // The slots run out at the highest rate, and the time of the requests at the others.
+    for (caller, rate, timeout) in [(0, 50, 5), (0, 50, 600), (0, 1000, 5), (2, 50, 5), (2, 50, 600)] {
+        with_replicas(async |world, nodes, ids| {
+            let node = &nodes[caller];
+            nodes[1].with(|replica, _| replica.delay = Duration::ZERO).await.unwrap();
+            nodes[2].with(|replica, _| replica.delay = SECOND / 25).await.unwrap();
+            let write = async |_| {
+                node.request_quorum(ids, 2, Write::default()).timeout(timeout * SECOND).await.unwrap();
+                Outcome::Served
+            };
+            let other = async |_| match node.request(ids[2], Write::default()).await {
+                Ok(_) => Outcome::Served,
+                Err(_) => Outcome::OtherError,
+            };
+            let (_, others) = join(offer(world, &[(rate, 15)], write), offer(world, &[(2, 15)], other)).await;
+            let case = format!("from {caller} at {rate} per second with {timeout} s");
+            assert!(others.slowest_from(0) < 3 * SECOND, "{case}");
+            assert!(others.slowest_from(10) < SECOND || timeout > 5, "{case}");
+
+            world.sleep(15 * SECOND).await;
+            let arrived = nodes[2].with(|replica, _| replica.writes).await.unwrap() - 2 * 15;
+            assert!(arrived >= 20 * 15, "{case}: {arrived}");
+            assert_eq!(node.counted().quorum_misses, u64::from(rate * 15 - arrived), "{case}");
+        });
+    }
+}
+
+#[test]
+fn stragglers_keep_their_place_while_no_other_request_needs_it() {
+    with_replicas(async |world, nodes, ids| {
+        nodes[2].with(|replica, _| replica.delay = SECOND / 25).await.unwrap();
+        for _ in 0..250 {
+            nodes[0].request_quorum(ids, 2, Write::default()).timeout(60 * SECOND).await.unwrap();
+        }
+        world.sleep(8 * SECOND).await;
+        assert_eq!(nodes[0].request(ids[2], Write::default()).await, Ok(251));
+        assert_eq!(nodes[0].counted().quorum_misses, 0);
+    });
+}
+
+#[test]
+fn stragglers_arrive_although_their_sender_stops() {
+    with_replicas(async |world, nodes, ids| {
+        for _ in 0..3 {
+            nodes[0].request_quorum(ids, 2, Write::default()).await.unwrap();
+        }
+        nodes[0].stop().await.unwrap();
+        world.sleep(4 * SECOND).await;
+        assert_eq!(nodes[2].with(|replica, _| replica.writes).await.unwrap(), 3);
     });
 }
