@@ -15,6 +15,8 @@ mod leadership;
 #[cfg(feature = "stress")]
 mod ledger_crashes;
 #[cfg(feature = "upgrades")]
+mod neighbours;
+#[cfg(feature = "upgrades")]
 mod rollback;
 #[cfg(feature = "upgrades")]
 mod rolling;
@@ -56,6 +58,8 @@ const RIGS: &[Rig] = &[
     leadership::RIG,
     #[cfg(feature = "stress")]
     ledger_crashes::RIG,
+    #[cfg(feature = "upgrades")]
+    neighbours::RIG,
     #[cfg(feature = "upgrades")]
     rollback::RIG,
     #[cfg(feature = "upgrades")]
