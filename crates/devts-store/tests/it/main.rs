@@ -8,6 +8,7 @@ mod common;
 mod awkward_moments;
 mod bootstrap;
 mod bugs;
+mod bystanders;
 mod catch_up;
 mod clocks;
 mod copies;

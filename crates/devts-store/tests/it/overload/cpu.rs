@@ -18,7 +18,7 @@ thread_local! {
 /// Keeps all tasks of the calling task's [`Cpu`] from running for this long. It is free anywhere else.
 pub(crate) fn compute(time: Duration) {
     if let Some(cpu) = CURRENT.with_borrow(Clone::clone) {
-        let until = cpu.now() + time;
+        let until = cpu.now() + time * cpu.time_percent / 100;
         cpu.busy_until.with(|busy_until| *busy_until = until);
     }
 }
@@ -27,11 +27,17 @@ pub(crate) fn compute(time: Duration) {
 pub(crate) struct Cpu {
     host: Machine,
     busy_until: Shared<Duration>,
+    time_percent: u32,
 }
 
 impl Cpu {
     pub(crate) fn of(host: &Machine) -> Cpu {
-        Cpu { host: host.clone(), busy_until: Shared::default() }
+        Cpu { host: host.clone(), busy_until: Shared::default(), time_percent: 100 }
+    }
+
+    /// Makes all work take this percentage of the time that is passed to [`compute`].
+    pub(crate) fn taking_percent(self, time_percent: u32) -> Cpu {
+        Cpu { time_percent, ..self }
     }
 
     fn time_until_idle(&self) -> Duration {

@@ -1,6 +1,6 @@
 //! A store that gets more calls than it can serve refuses only the excess, whatever their kind.
 
-mod cpu;
+pub(crate) mod cpu;
 mod disk_machine;
 mod map;
 mod memory;

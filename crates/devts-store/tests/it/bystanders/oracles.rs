@@ -1,0 +1,129 @@
+//! What bystanders may notice of a culprit. The rules use only what callers and a load balancer can see.
+
+use super::plan::{Culprit, Engine, Operation, Plan, SECONDS};
+use super::simulation::Record;
+use super::workload::{BULK_BLOCKS, Party, parties};
+use crate::hosts::SECOND;
+use crate::load::{Calls, Outcome};
+use std::time::Duration;
+
+/// Describes each broken rule, with the figures of both runs.
+pub(super) fn violations(plan: &Plan, without: &Record, with: &Record) -> Vec<String> {
+    let mut violations = Vec::new();
+    for ((party, before), after) in parties(plan).iter().zip(&without.parties).zip(&with.parties) {
+        if let Some(rule) = broken_rule(plan, party, before, after) {
+            let Party { origin, operation, .. } = party;
+            let [before, after] = [before, after].map(figures);
+            violations.push(format!(
+                "{operation:?} on instance {origin}: {rule}. Without the culprit, {before}. With it, {after}"
+            ));
+        }
+    }
+    violations.extend(waste(plan, with));
+    violations.extend(false_alarms(plan, without, with));
+    violations
+}
+
+/// What the calls of a party are entitled to.
+enum Claim {
+    /// The party is part of the excess, because the unit of fairness is the node.
+    Nothing,
+    /// The calls succeed, but wait behind the culprit's, because the calls to one node keep their order.
+    Success,
+    /// The calls succeed, and their 90th percentile is at most this.
+    Latency(Duration),
+}
+
+fn claim(plan: &Plan, party: &Party, usual: Duration) -> Claim {
+    use Operation::{Command, Download, Event, Read, Request};
+    let is_beside_culprit = party.origin == plan.origin;
+    match (plan.culprit, party.operation) {
+        (Culprit::Flood { .. } | Culprit::Import { .. }, _) if is_beside_culprit => Claim::Nothing,
+        (Culprit::QuorumWrites { slower, .. }, Request { to: peer } | Download { from: peer, .. })
+            if is_beside_culprit && peer == slower =>
+        {
+            Claim::Success
+        }
+        // The channel keeps at least the throughput that it would have if all others were being read too.
+        (Culprit::PausedReaders { readers, .. }, Download { blocks: BULK_BLOCKS, .. }) => {
+            Claim::Latency(usual * (readers + 1))
+        }
+        (_, Request { .. }) if !is_beside_culprit => Claim::Latency(SECOND / 4),
+        (_, Request { .. } | Event | Download { .. }) => Claim::Latency(usual + SECOND / 2),
+        (_, Command | Read) => Claim::Latency(usual + 3 * SECOND),
+    }
+}
+
+fn broken_rule(plan: &Plan, party: &Party, without: &Calls, with: &Calls) -> Option<String> {
+    // A workload that fails by itself would make the comparison pass for the wrong reason.
+    if without.count(Outcome::Served) < without.0.len() {
+        return Some("all calls must succeed without the culprit".into());
+    }
+    let limit = match claim(plan, party, ninth_decile(without)) {
+        Claim::Nothing => return None,
+        Claim::Success => Duration::MAX,
+        Claim::Latency(limit) => limit,
+    };
+    // A culprit that stays within the capacity gives no reason to refuse any call.
+    let is_overload = matches!(plan.culprit, Culprit::Flood { .. } | Culprit::Import { .. });
+    let percent = if is_overload { 99 } else { 100 };
+    if 100 * with.count(Outcome::Served) < percent * with.0.len() {
+        return Some(format!("{percent} % must succeed"));
+    }
+    (ninth_decile(with) > limit).then(|| format!("nine tenths must take at most {limit:?}"))
+}
+
+/// Returns the time within which nine tenths of the successful calls have completed.
+fn ninth_decile(calls: &Calls) -> Duration {
+    let served = calls.0.iter().filter(|call| call.outcome == Outcome::Served);
+    let mut times = Vec::from_iter(served.map(|call| call.during.end - call.during.start));
+    times.sort();
+    times.get((times.len() * 9).div_ceil(10).saturating_sub(1)).copied().unwrap_or_default()
+}
+
+fn figures(calls: &Calls) -> String {
+    let [served, busy, unknown] =
+        [Outcome::Served, Outcome::Busy, Outcome::Unknown].map(|outcome| calls.count(outcome));
+    let total = calls.0.len();
+    let time = ninth_decile(calls);
+    format!("{served} of {total} succeed ({busy} busy, {unknown} unknown), nine tenths within {time:?}")
+}
+
+/// Fairness must not leave the bottleneck of a flood or an import idle, or busy with calls that then fail.
+fn waste(plan: &Plan, with: &Record) -> Option<String> {
+    let (Culprit::Flood { operation, .. } | Culprit::Import { operation, .. }) = plan.culprit else {
+        return None;
+    };
+    let shares_bottleneck = |party: &Party| match (operation, party.operation) {
+        (Operation::Request { to }, Operation::Event) => party.origin != to,
+        (Operation::Request { .. }, _) => party.operation == operation,
+        (_, Operation::Read) => party.origin == plan.origin && plan.engine == Engine::Memory,
+        (_, other) => other == Operation::Command,
+    };
+    let served = |calls: &Calls| calls.served_in(0..SECONDS.into()) as u32;
+    let parties = parties(plan);
+    let sharing = parties.iter().zip(&with.parties).filter(|(party, _)| shares_bottleneck(party));
+    let goodput = served(&with.culprit) + sharing.map(|(_, calls)| served(calls)).sum::<u32>();
+    let capacity = (SECONDS * SECOND).div_duration_f64(plan.cost(operation)) as u32;
+    (100 * goodput < 70 * capacity).then(|| {
+        let culprit = figures(&with.culprit);
+        format!(
+            "the goodput is {goodput} of {capacity} calls, which is below 70 %. Of the culprit's, {culprit}"
+        )
+    })
+}
+
+/// No caller takes another instance out of the load balancer, or costs it the leadership.
+fn false_alarms(plan: &Plan, without: &Record, with: &Record) -> Vec<String> {
+    let mut alarms = Vec::new();
+    for (record, run) in [(without, "without"), (with, "with")] {
+        for (index, reason) in &record.left {
+            alarms.push(format!("instance {index} leaves the load balancer {run} the culprit, {reason}"));
+        }
+        if record.elections > 0 {
+            alarms.push(format!("instance {} loses the leadership {run} the culprit", record.leader));
+        }
+    }
+    let _ = plan;
+    alarms
+}

@@ -1,0 +1,191 @@
+//! What a random seed decides before the simulation starts: the cluster, its ordinary load and the culprit.
+
+use devts::sim::host::Rng;
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+/// For how long the workload and the culprit start calls.
+pub(super) const SECONDS: u32 = 30;
+
+/// The time of a request or an event in the handler of the fastest possible host.
+const HANDLER_COST: Duration = Duration::from_millis(15);
+/// The time of a command, or of a read from memory, in the state machine of the fastest possible host.
+pub(super) const MACHINE_COST: Duration = Duration::from_millis(20);
+
+/// A [`Culprit`] whose parameters are yet to be drawn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    RequestFlood,
+    CommandFlood,
+    ReadFlood,
+    RequestImport,
+    CommandImport,
+    DroppedPolls,
+    DroppedStoreCalls,
+    QuorumWrites,
+    PausedReaders,
+    IdleWaiters,
+}
+
+/// What an ordinary caller, a flood or an import does. Instances are given by their index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Operation {
+    Request {
+        to: usize,
+    },
+    /// An event that is confirmed by `everywhere`.
+    Event,
+    Command,
+    Read,
+    /// Reads a new channel to its end.
+    Download {
+        from: usize,
+        blocks: u32,
+    },
+}
+
+/// What one instance does in addition to its ordinary load.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Culprit {
+    /// Calls with the default timeout, at about twice the capacity.
+    Flood { operation: Operation, per_second: u32 },
+    /// A fixed number of concurrent calls with a long timeout.
+    Import { operation: Operation, at_once: u32 },
+    /// Requests whose replies are deferred, and whose callers leave long before the timeout.
+    DroppedPolls { to: usize, per_second: u32, dropped_after: Duration, timeout: Duration },
+    /// Calls of the store whose callers leave within milliseconds.
+    DroppedStoreCalls { per_second: u32 },
+    /// Writes to three nodes that wait for two. The third one cannot keep up, because each takes it `cost`.
+    QuorumWrites { slower: usize, cost: Duration, per_second: u32, timeout: Duration },
+    /// Channels that are read at full speed, and then no more.
+    PausedReaders { from: usize, readers: u32 },
+    /// Tasks that wait for changes of the store.
+    IdleWaiters { tasks: u32 },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Engine {
+    Memory,
+    Disk,
+}
+
+#[derive(Debug)]
+pub(super) struct Plan {
+    /// The random seed as the test names it.
+    seed: u64,
+    /// The seed of the simulator and of the parties, which differs for each kind of culprit.
+    pub(super) world_seed: u64,
+    pub(super) engine: Engine,
+    /// For each instance, the time that its work takes, as a percentage of that on the fastest possible host.
+    pub(super) time_percents: Vec<u32>,
+    /// The ordinary load, as a percentage of what the slowest host can do.
+    pub(super) load_percent: u32,
+    /// The index of the culprit's instance.
+    pub(super) origin: usize,
+    pub(super) culprit: Culprit,
+}
+
+fn between(rng: &mut Rng, range: RangeInclusive<u32>) -> u32 {
+    range.start() + rng.below(u64::from(range.end() - range.start() + 1)) as u32
+}
+
+fn millis(count: u32) -> Duration {
+    Duration::from_millis(count.into())
+}
+
+/// Returns the rate per second of calls with this cost that makes up this percentage of the capacity.
+fn rate(cost: Duration, percent: u32) -> u32 {
+    10 * percent / cost.as_millis() as u32
+}
+
+impl Plan {
+    pub(super) fn draw(kind: Kind, seed: u64) -> Plan {
+        let rng = &mut Rng::new(seed ^ ((kind as u64) << 56)).fork();
+        let instances = between(rng, 3..=5);
+        // Only the reads of a machine in memory cost the store any time.
+        let is_in_memory = rng.percent(50) || kind == Kind::ReadFlood;
+        let mut plan = Plan {
+            seed,
+            world_seed: rng.next_u64(),
+            engine: if is_in_memory { Engine::Memory } else { Engine::Disk },
+            time_percents: (0..instances).map(|_| 10 * between(rng, 10..=20)).collect(),
+            load_percent: between(rng, 10..=50),
+            origin: rng.below(instances.into()) as usize,
+            culprit: Culprit::IdleWaiters { tasks: 0 },
+        };
+        plan.culprit = plan.draw_culprit(kind, rng);
+        plan
+    }
+
+    fn draw_culprit(&self, kind: Kind, rng: &mut Rng) -> Culprit {
+        let instances = self.instances() as u64;
+        let peer = (self.origin + 1 + rng.below(instances - 1) as usize) % self.instances();
+        let request = Operation::Request { to: if rng.percent(20) { self.origin } else { peer } };
+        let flood_percent = between(rng, 150..=250);
+        let flood =
+            |operation| Culprit::Flood { operation, per_second: rate(self.cost(operation), flood_percent) };
+        let at_once = between(rng, 100..=600);
+        match kind {
+            Kind::RequestFlood => flood(request),
+            Kind::CommandFlood => flood(Operation::Command),
+            Kind::ReadFlood => flood(Operation::Read),
+            Kind::RequestImport => Culprit::Import { operation: request, at_once },
+            Kind::CommandImport => Culprit::Import { operation: Operation::Command, at_once },
+            Kind::DroppedPolls => Culprit::DroppedPolls {
+                to: peer,
+                per_second: between(rng, 15..=40),
+                dropped_after: millis(between(rng, 1..=2000)),
+                timeout: millis(between(rng, 30_000..=120_000)),
+            },
+            Kind::DroppedStoreCalls => Culprit::DroppedStoreCalls { per_second: between(rng, 20..=60) },
+            Kind::QuorumWrites => {
+                // Cheap writes use up the slots of the slower node, and costly ones the time of later calls.
+                let cost = millis(if rng.percent(50) { 10 } else { 40 });
+                let timeout = millis(if rng.percent(50) { 5000 } else { 60_000 });
+                Culprit::QuorumWrites { slower: peer, cost, per_second: rate(cost, 125), timeout }
+            }
+            Kind::PausedReaders => Culprit::PausedReaders { from: peer, readers: between(rng, 4..=6) },
+            Kind::IdleWaiters => Culprit::IdleWaiters { tasks: between(rng, 300..=600) },
+        }
+    }
+
+    pub(super) fn instances(&self) -> usize {
+        self.time_percents.len()
+    }
+
+    pub(super) fn handler_cost(&self, instance: usize) -> Duration {
+        HANDLER_COST * self.time_percents[instance] / 100
+    }
+
+    pub(super) fn machine_cost(&self, instance: usize) -> Duration {
+        MACHINE_COST * self.time_percents[instance] / 100
+    }
+
+    /// Returns the indices of the instances, from the fastest to the slowest.
+    pub(super) fn by_speed(&self) -> Vec<usize> {
+        let mut indices = Vec::from_iter(0..self.instances());
+        indices.sort_by_key(|index| self.time_percents[*index]);
+        indices
+    }
+
+    /// Returns the time per call at the bottleneck of an operation that the culprit floods or imports with.
+    pub(super) fn cost(&self, operation: Operation) -> Duration {
+        let own_cost = self.machine_cost(self.origin);
+        match operation {
+            Operation::Request { to } => self.handler_cost(to),
+            // A command needs the machine of its caller, and most machines must keep up.
+            Operation::Command => own_cost.max(self.machine_cost(self.by_speed()[self.instances() / 2])),
+            Operation::Read => own_cost,
+            Operation::Event | Operation::Download { .. } => unreachable!("no culprit uses {operation:?}"),
+        }
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Plan { seed, engine, time_percents, load_percent, origin, culprit, .. } = self;
+        write!(f, "random seed {seed}: instance {origin} runs {culprit:?}. The engine is {engine:?}, ")?;
+        write!(f, "work takes {time_percents:?} % of its base time, and the load is {load_percent} %")
+    }
+}

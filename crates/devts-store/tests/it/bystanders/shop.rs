@@ -1,0 +1,105 @@
+//! The plain node of each instance, and the calls that it serves.
+
+use crate::load::Outcome;
+use devts::rt::Runtime;
+use devts::sim::Machine;
+use devts::{Bytes, Channel, Context, Deferred, Event, Node, Reply, RequestError, Result};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+static BLOCK: [u8; 32 << 10] = [0; _];
+pub(super) const BLOCKS_PER_MIB: u32 = (1 << 20) / BLOCK.len() as u32;
+
+/// A request that takes the handler's time.
+#[derive(Serialize, Deserialize, Event)]
+#[event("shop.quote", reply = u8)]
+pub(super) struct Quote;
+
+/// An event that takes the handler's time.
+#[derive(Serialize, Deserialize, Event)]
+#[event("shop.restocked")]
+pub(super) struct Restocked;
+
+/// A long poll for news that never come.
+#[derive(Serialize, Deserialize, Event)]
+#[event("shop.poll", reply = u8)]
+pub(super) struct Poll;
+
+/// A write that takes time on one instance only.
+#[derive(Clone, Serialize, Deserialize, Event)]
+#[event("shop.write", reply = u8)]
+pub(super) struct Write {
+    pub(super) slower: usize,
+    pub(super) cost: Duration,
+}
+
+/// Opens a channel with this many blocks.
+#[derive(Serialize, Deserialize, Event)]
+#[event("shop.download")]
+pub(super) struct Download(pub(super) u32);
+
+pub(super) struct Shop {
+    host: Machine,
+    index: usize,
+    cost: Duration,
+    polls: Vec<Reply<u8>>,
+}
+
+impl Shop {
+    pub(super) fn new(host: &Machine, index: usize, cost: Duration) -> Shop {
+        Shop { host: host.clone(), index, cost, polls: Vec::new() }
+    }
+}
+
+#[devts::node("shop")]
+impl Node for Shop {
+    #[on]
+    async fn quote(&mut self, _: Quote) -> u8 {
+        self.host.sleep(self.cost).await;
+        0
+    }
+
+    #[on]
+    async fn restocked(&mut self, _: Restocked) {
+        self.host.sleep(self.cost).await;
+    }
+
+    #[on]
+    fn poll(&mut self, _: Poll, cx: &mut Context<Self>) -> Deferred<u8> {
+        self.polls.retain(Reply::is_awaited);
+        let (reply, deferred) = cx.defer();
+        self.polls.push(reply);
+        deferred
+    }
+
+    #[on]
+    async fn write(&mut self, write: Write) -> u8 {
+        if write.slower == self.index {
+            self.host.sleep(write.cost).await;
+        }
+        0
+    }
+
+    #[on]
+    fn download(&mut self, Download(blocks): Download, cx: &mut Context<Self>) -> Result {
+        let channel: Channel<Bytes, ()> = cx.accept()?;
+        cx.spawn(async move {
+            for _ in 0..blocks {
+                if channel.send(Bytes::from_static(&BLOCK)).await.is_err() {
+                    return;
+                }
+            }
+            channel.close();
+        });
+        Ok(())
+    }
+}
+
+pub(super) fn request_outcome<T>(result: std::result::Result<T, RequestError>) -> Outcome {
+    match result {
+        Ok(_) => Outcome::Served,
+        Err(RequestError::Busy { .. }) => Outcome::Busy,
+        Err(RequestError::Timeout { .. }) => Outcome::Unknown,
+        Err(_) => Outcome::OtherError,
+    }
+}
