@@ -110,7 +110,7 @@ async fn cheap_store_call(store: &AnyStore, number: usize) {
 async fn pause_readers(service: &Service, origin: usize, from: usize, readers: u32) -> Result {
     let mut paused = Vec::new();
     for _ in 0..readers {
-        paused.push(service.download(origin, from, u32::MAX, 6 * BLOCKS_PER_MIB).await?);
+        paused.push(service.download(origin, from, u32::MAX, 3 * BLOCKS_PER_MIB / 2).await?);
     }
     pending().await
 }

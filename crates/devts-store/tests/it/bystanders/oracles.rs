@@ -20,13 +20,14 @@ pub(super) fn violations(plan: &Plan, without: &Record, with: &Record) -> Vec<St
         }
     }
     violations.extend(waste(plan, with));
-    violations.extend(false_alarms(plan, without, with));
+    violations.extend(false_alarms(without, "Without the culprit", |_| false));
+    violations.extend(false_alarms(with, "With the culprit", |instance| is_flooded(plan, instance)));
     violations
 }
 
 /// What the calls of a party are entitled to.
 enum Claim {
-    /// The party is part of the excess, because the unit of fairness is the node.
+    /// The party is no bystander. The unit of fairness is the node, so it can be part of the excess.
     Nothing,
     /// The calls succeed, but wait behind the culprit's, because the calls to one node keep their order.
     Success,
@@ -39,15 +40,16 @@ fn claim(plan: &Plan, party: &Party, usual: Duration) -> Claim {
     let is_beside_culprit = party.origin == plan.origin;
     match (plan.culprit, party.operation) {
         (Culprit::Flood { .. } | Culprit::Import { .. }, _) if is_beside_culprit => Claim::Nothing,
+        (_, Command | Read) if is_outpaced(plan, party.origin) => Claim::Nothing,
         (Culprit::QuorumWrites { slower, .. }, Request { to: peer } | Download { from: peer, .. })
             if is_beside_culprit && peer == slower =>
         {
             Claim::Success
         }
-        // The channel keeps at least the throughput that it would have if all others were being read too.
-        (Culprit::PausedReaders { readers, .. }, Download { blocks: BULK_BLOCKS, .. }) => {
-            Claim::Latency(usual * (readers + 1))
-        }
+        // `everywhere` confirms an event with a request to each member.
+        (Culprit::QuorumWrites { .. }, Event) if is_beside_culprit => Claim::Success,
+        // The channel keeps four fifths of its throughput.
+        (_, Download { blocks: BULK_BLOCKS, .. }) => Claim::Latency(usual * 5 / 4),
         (_, Request { .. }) if !is_beside_culprit => Claim::Latency(SECOND / 4),
         (_, Request { .. } | Event | Download { .. }) => Claim::Latency(usual + SECOND / 2),
         (_, Command | Read) => Claim::Latency(usual + 3 * SECOND),
@@ -65,8 +67,7 @@ fn broken_rule(plan: &Plan, party: &Party, without: &Calls, with: &Calls) -> Opt
         Claim::Latency(limit) => limit,
     };
     // A culprit that stays within the capacity gives no reason to refuse any call.
-    let is_overload = matches!(plan.culprit, Culprit::Flood { .. } | Culprit::Import { .. });
-    let percent = if is_overload { 99 } else { 100 };
+    let percent = if plan.culprit.excess().is_some() { 99 } else { 100 };
     if 100 * with.count(Outcome::Served) < percent * with.0.len() {
         return Some(format!("{percent} % must succeed"));
     }
@@ -91,9 +92,7 @@ fn figures(calls: &Calls) -> String {
 
 /// Fairness must not leave the bottleneck of a flood or an import idle, or busy with calls that then fail.
 fn waste(plan: &Plan, with: &Record) -> Option<String> {
-    let (Culprit::Flood { operation, .. } | Culprit::Import { operation, .. }) = plan.culprit else {
-        return None;
-    };
+    let operation = plan.culprit.excess()?;
     let shares_bottleneck = |party: &Party| match (operation, party.operation) {
         (Operation::Request { to }, Operation::Event) => party.origin != to,
         (Operation::Request { .. }, _) => party.operation == operation,
@@ -113,17 +112,28 @@ fn waste(plan: &Plan, with: &Record) -> Option<String> {
     })
 }
 
-/// No caller takes another instance out of the load balancer, or costs it the leadership.
-fn false_alarms(plan: &Plan, without: &Record, with: &Record) -> Vec<String> {
-    let mut alarms = Vec::new();
-    for (record, run) in [(without, "without"), (with, "with")] {
-        for (index, reason) in &record.left {
-            alarms.push(format!("instance {index} leaves the load balancer {run} the culprit, {reason}"));
-        }
-        if record.elections > 0 {
-            alarms.push(format!("instance {} loses the leadership {run} the culprit", record.leader));
-        }
+/// No instance leaves the load balancer or loses the leadership, unless it gets more work than it can do.
+fn false_alarms(record: &Record, run: &str, is_excused: impl Fn(usize) -> bool) -> Vec<String> {
+    let left = record.left.iter().filter(|(index, _)| !is_excused(**index));
+    let mut alarms = Vec::from_iter(
+        left.map(|(index, reason)| format!("{run}, instance {index} leaves the load balancer {reason}")),
+    );
+    if record.elections > 0 && !is_excused(record.leader) {
+        alarms.push(format!("{run}, instance {} loses the leadership", record.leader));
     }
-    let _ = plan;
     alarms
+}
+
+fn is_flooded(plan: &Plan, instance: usize) -> bool {
+    match plan.culprit.excess() {
+        Some(Operation::Read) => instance == plan.origin,
+        Some(Operation::Command) => instance == plan.origin || is_outpaced(plan, instance),
+        _ => false,
+    }
+}
+
+/// A writer adapts to the speed of its own state machine only, so it leaves slower replicas behind.
+fn is_outpaced(plan: &Plan, instance: usize) -> bool {
+    plan.culprit.excess() == Some(Operation::Command)
+        && plan.machine_cost(instance) > plan.machine_cost(plan.origin)
 }

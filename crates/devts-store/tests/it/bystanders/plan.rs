@@ -6,12 +6,12 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// For how long the workload and the culprit start calls.
-pub(super) const SECONDS: u32 = 30;
+pub(super) const SECONDS: u32 = 20;
 
 /// The time of a request or an event in the handler of the fastest possible host.
 const HANDLER_COST: Duration = Duration::from_millis(15);
 /// The time of a command, or of a read from memory, in the state machine of the fastest possible host.
-pub(super) const MACHINE_COST: Duration = Duration::from_millis(20);
+pub(super) const MACHINE_COST: Duration = Duration::from_millis(30);
 
 /// A [`Culprit`] whose parameters are yet to be drawn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +64,16 @@ pub(super) enum Culprit {
     IdleWaiters { tasks: u32 },
 }
 
+impl Culprit {
+    /// Returns the operation of which the culprit starts more than the service can do.
+    pub(super) fn excess(self) -> Option<Operation> {
+        match self {
+            Culprit::Flood { operation, .. } | Culprit::Import { operation, .. } => Some(operation),
+            _ => None,
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Engine {
     Memory,
@@ -81,6 +91,8 @@ pub(super) struct Plan {
     pub(super) time_percents: Vec<u32>,
     /// The ordinary load, as a percentage of what the slowest host can do.
     pub(super) load_percent: u32,
+    /// Whether each instance has applied a command of its own before, and can thus know what one costs.
+    pub(super) is_warm: bool,
     /// The index of the culprit's instance.
     pub(super) origin: usize,
     pub(super) culprit: Culprit,
@@ -102,7 +114,8 @@ fn rate(cost: Duration, percent: u32) -> u32 {
 impl Plan {
     pub(super) fn draw(kind: Kind, seed: u64) -> Plan {
         let rng = &mut Rng::new(seed ^ ((kind as u64) << 56)).fork();
-        let instances = between(rng, 3..=5);
+        // Small clusters are drawn more often, because they are much cheaper to simulate.
+        let instances = [3, 3, 3, 4, 4, 5][rng.below(6) as usize];
         // Only the reads of a machine in memory cost the store any time.
         let is_in_memory = rng.percent(50) || kind == Kind::ReadFlood;
         let mut plan = Plan {
@@ -111,7 +124,8 @@ impl Plan {
             engine: if is_in_memory { Engine::Memory } else { Engine::Disk },
             time_percents: (0..instances).map(|_| 10 * between(rng, 10..=20)).collect(),
             load_percent: between(rng, 10..=50),
-            origin: rng.below(instances.into()) as usize,
+            origin: rng.below(instances) as usize,
+            is_warm: rng.percent(75),
             culprit: Culprit::IdleWaiters { tasks: 0 },
         };
         plan.culprit = plan.draw_culprit(kind, rng);
@@ -134,7 +148,7 @@ impl Plan {
             Kind::CommandImport => Culprit::Import { operation: Operation::Command, at_once },
             Kind::DroppedPolls => Culprit::DroppedPolls {
                 to: peer,
-                per_second: between(rng, 15..=40),
+                per_second: between(rng, 20..=40),
                 dropped_after: millis(between(rng, 1..=2000)),
                 timeout: millis(between(rng, 30_000..=120_000)),
             },
@@ -145,7 +159,7 @@ impl Plan {
                 let timeout = millis(if rng.percent(50) { 5000 } else { 60_000 });
                 Culprit::QuorumWrites { slower: peer, cost, per_second: rate(cost, 125), timeout }
             }
-            Kind::PausedReaders => Culprit::PausedReaders { from: peer, readers: between(rng, 4..=6) },
+            Kind::PausedReaders => Culprit::PausedReaders { from: peer, readers: between(rng, 14..=18) },
             Kind::IdleWaiters => Culprit::IdleWaiters { tasks: between(rng, 300..=600) },
         }
     }
@@ -184,8 +198,9 @@ impl Plan {
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Plan { seed, engine, time_percents, load_percent, origin, culprit, .. } = self;
+        let Plan { seed, engine, time_percents, load_percent, is_warm, origin, culprit, .. } = self;
         write!(f, "random seed {seed}: instance {origin} runs {culprit:?}. The engine is {engine:?}, ")?;
-        write!(f, "work takes {time_percents:?} % of its base time, and the load is {load_percent} %")
+        write!(f, "work takes {time_percents:?} % of its base time, and the load is {load_percent} %. ")?;
+        write!(f, "The store is {}", if *is_warm { "warm" } else { "cold" })
     }
 }

@@ -2,18 +2,15 @@
 
 use super::culprits;
 use super::instance::{Service, with_store};
-use super::plan::{Culprit, Plan, SECONDS};
+use super::plan::{Culprit, Operation, Plan, SECONDS};
 use super::workload::parties;
 use crate::hosts::SECOND;
-use crate::load::Calls;
+use crate::load::{Calls, Outcome};
 use devts::sim::host::Mode;
-use devts::sim::{Fault, Settings, World};
+use devts::sim::{Fault, MachineId, Settings, World};
 use futures_util::future::{join_all, join3};
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-/// The latency at which the throughput of a channel depends on its window.
-const DISTANCE: Duration = Duration::from_millis(25);
 
 pub(super) struct Record {
     /// The calls of each of the [`parties`].
@@ -39,9 +36,17 @@ async fn record(world: &World, plan: &Plan, culprit: Option<&Culprit>) -> Record
     let service = Service::start(world, plan).await.unwrap_or_else(|error| panic!("{plan}\n{error}"));
     if let Culprit::PausedReaders { from, .. } = plan.culprit {
         let [reader, sender] = [plan.origin, from].map(|index| service.instances[index].host.id());
-        world.apply(&Fault::slow(reader, sender, DISTANCE)).unwrap();
+        world.apply(&long_link(reader, sender)).unwrap();
     }
-    world.sleep(3 * SECOND).await;
+    while service.instances.iter().any(|instance| instance.process.ready().is_err()) {
+        world.sleep(SECOND / 10).await;
+    }
+    world.sleep(SECOND).await;
+    if plan.is_warm {
+        for origin in 0..plan.instances() {
+            assert_eq!(service.call(origin, Operation::Command, None).await, Outcome::Served, "{plan}");
+        }
+    }
     let (leader, first_term) = leadership(&service).await;
     let parties = parties(plan);
     let ordinary = join_all(parties.iter().map(|party| party.run(&service)));
@@ -54,6 +59,13 @@ async fn record(world: &World, plan: &Plan, culprit: Option<&Culprit>) -> Record
     let (parties, culprit, left) = join3(ordinary, excess, probe(&service)).await;
     let (_, last_term) = leadership(&service).await;
     Record { parties, culprit, left, leader, elections: last_term - first_term }
+}
+
+/// A link that a channel can fill only if its window grows.
+fn long_link(from: MachineId, to: MachineId) -> Fault {
+    let latency = Duration::from_millis(25);
+    let rate = Some(8_000_000);
+    Fault::Slow { from: from.into(), to: to.into(), both: true, latency, jitter: Duration::ZERO, rate }
 }
 
 /// Waits for a leader, and returns its index and its term.

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use std::time::Duration;
 
 /// A download that is long enough for its time to measure the throughput of its channel.
-pub(super) const BULK_BLOCKS: u32 = 24 * BLOCKS_PER_MIB;
+pub(super) const BULK_BLOCKS: u32 = 8 * BLOCKS_PER_MIB;
 
 /// The calls of one instance with one operation.
 pub(super) struct Party {
@@ -37,14 +37,14 @@ pub(super) fn parties(plan: &Plan) -> Vec<Party> {
         (0..instances).for_each(|to| add(Operation::Request { to }, handler_gap(80)));
         add(Operation::Event, handler_gap(20));
         // Each machine applies the commands of all instances, but runs only the reads of its own.
-        add(Operation::Command, machine_gap(75) * instances as u32);
-        add(Operation::Read, machine_gap(25));
+        add(Operation::Command, machine_gap(50) * instances as u32);
+        add(Operation::Read, machine_gap(50));
         add(Operation::Download { from: (origin + 1) % instances, blocks: 1 }, 2 * SECOND);
     }
     if let Culprit::PausedReaders { from, .. } = plan.culprit {
         let operation = Operation::Download { from, blocks: BULK_BLOCKS };
         // By then, all readers of the culprit have paused.
-        parties.push(Party { origin: plan.origin, operation, starts: vec![SECONDS * SECOND * 2 / 3] });
+        parties.push(Party { origin: plan.origin, operation, starts: vec![SECONDS * SECOND * 3 / 4] });
     }
     parties
 }
