@@ -85,6 +85,7 @@ async fn import(service: &Service, origin: usize, operation: Operation, at_once:
             let started = world.now() - epoch;
             let outcome = service.call(origin, operation, Some(LONG_TIMEOUT)).await;
             calls.push(Call { during: started..world.now() - epoch, outcome });
+            // The calls beyond the limit per peer are refused at once, and back off.
             if outcome != Outcome::Served {
                 world.sleep(5 * SECOND).await;
             }

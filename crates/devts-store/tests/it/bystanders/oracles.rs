@@ -1,6 +1,6 @@
 //! What bystanders may notice of a culprit. The rules use only what callers and a load balancer can see.
 
-use super::plan::{Culprit, Engine, Operation, Plan, SECONDS};
+use super::plan::{Culprit, Engine, Operation, Plan};
 use super::simulation::Record;
 use super::workload::{BULK_BLOCKS, Party, parties};
 use crate::hosts::SECOND;
@@ -99,11 +99,15 @@ fn waste(plan: &Plan, with: &Record) -> Option<String> {
         (_, Operation::Read) => party.origin == plan.origin && plan.engine == Engine::Memory,
         (_, other) => other == Operation::Command,
     };
-    let served = |calls: &Calls| calls.served_in(0..SECONDS.into()) as u32;
+    // A fixed period could end just before the replies of a long batch.
+    let last_reply = with.culprit.0.iter().map(|call| call.during.end).max().expect("the culprit has called");
+    let served = |calls: &Calls| {
+        calls.0.iter().filter(|call| call.outcome == Outcome::Served && call.during.end <= last_reply).count()
+    };
     let parties = parties(plan);
     let sharing = parties.iter().zip(&with.parties).filter(|(party, _)| shares_bottleneck(party));
-    let goodput = served(&with.culprit) + sharing.map(|(_, calls)| served(calls)).sum::<u32>();
-    let capacity = (SECONDS * SECOND).div_duration_f64(plan.cost(operation)) as u32;
+    let goodput = served(&with.culprit) + sharing.map(|(_, calls)| served(calls)).sum::<usize>();
+    let capacity = last_reply.div_duration_f64(plan.cost(operation)) as usize;
     (100 * goodput < 70 * capacity).then(|| {
         let culprit = figures(&with.culprit);
         format!(

@@ -135,7 +135,7 @@ impl Plan {
     fn draw_culprit(&self, kind: Kind, rng: &mut Rng) -> Culprit {
         let instances = self.instances() as u64;
         let peer = (self.origin + 1 + rng.below(instances - 1) as usize) % self.instances();
-        let request = Operation::Request { to: if rng.percent(20) { self.origin } else { peer } };
+        let request = Operation::Request { to: if rng.percent(80) { peer } else { self.origin } };
         let flood_percent = between(rng, 150..=250);
         let flood =
             |operation| Culprit::Flood { operation, per_second: rate(self.cost(operation), flood_percent) };
