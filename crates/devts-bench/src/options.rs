@@ -25,7 +25,7 @@ devts-bench: compares devts with plain framed TCP, using processes on loopback
 
 devts-bench channels [RUNTIME [ROUNDS [SECONDS]]]: measures channels, and requests beside them, on four links
 devts-bench disk DIRECTORY: measures a persistent Kv, along with the disk's raw fsync rate
-devts-bench store DIRECTORY [ROUNDS] [commits|reads|waits]: measures a three-node Store against its limits
+devts-bench store DIRECTORY [ROUNDS] [commits|reads|waits|waiters]: measures a three-node Store against its limits
 devts-bench queue DIRECTORY [JOBS]: measures a job queue of three processes (default: 30000 jobs per round)
 devts-bench state DIRECTORY [MIB [ROW_BYTES]]: measures a large Store (default: 1024 MiB in rows of 1024 bytes) during checkpoints and disk loss
 

@@ -4,6 +4,10 @@ use devts::Result;
 use devts_nodes::store::{At, DiskMachine, Machine, Snapshot};
 use serde::{Deserialize, Serialize};
 
+/// Only a command of this size marks a key, so that the other measurements do not pay for that.
+pub(super) const MARKING_BYTES: usize = 100;
+pub(super) const MARKED_KEY: &str = "count";
+
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Count(pub(super) u64);
 
@@ -19,7 +23,10 @@ impl Machine for Count {
     type Command = String;
     type Reply = u64;
 
-    fn apply(&mut self, text: String, _: &mut At) -> u64 {
+    fn apply(&mut self, text: String, at: &mut At) -> u64 {
+        if text.len() == MARKING_BYTES {
+            at.mark_changed(MARKED_KEY);
+        }
         self.add(&text)
     }
 }

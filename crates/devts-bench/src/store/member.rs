@@ -1,11 +1,13 @@
 //! One of the three processes of a side. It responds to each line on stdin with one line.
 
 use super::floor;
-use super::machines::{Count, NoEngine};
-use super::protocol::{Call, LEADS, Load, Sample, Setup, Side};
+use super::machines::{Count, MARKING_BYTES, NoEngine};
+use super::protocol::{Call, LEADS, Load, Sample, Setup, Side, Waiters};
+use super::waiting::Waiting;
 use crate::Result;
 use crate::host::Host;
 use crate::lines::{decode, encode};
+use crate::meter::Meter;
 use crate::stress::member::disk::with_fsyncs_of;
 use devts_nodes::store::{Machine, OnDisk, Store, StoreHandle, status};
 use devts_rt::Runtime;
@@ -26,7 +28,7 @@ const LOCAL_READS: u32 = 100;
 static NUMBER: Mutex<u64> = Mutex::new(0);
 
 #[derive(Clone)]
-enum Member {
+pub(super) enum Member {
     FloorLeader(floor::Leader),
     FloorFollower,
     Machine(StoreHandle<Count>),
@@ -128,9 +130,13 @@ impl Member {
     }
 
     async fn run(&self, load: Load, runtime: &Arc<dyn Runtime>) -> Result<Sample> {
+        let waiters = if let Load::WriterBeside(waiters) = load { waiters } else { Waiters::None };
+        let waiting = Waiting::start(self, waiters).await?;
+        let meter = Meter::start();
         let start = Instant::now();
         let (callers, call, gap, end) = match load {
             Load::Callers(callers, call) => (callers, call, Duration::ZERO, start + TIME),
+            Load::WriterBeside(_) => (1, Call::Write { bytes: MARKING_BYTES }, Duration::ZERO, start + TIME),
             Load::Rate(rate, call) => {
                 ((TIME * rate).as_secs() as usize, call, Duration::from_secs(1) / rate, start)
             }
@@ -153,12 +159,19 @@ impl Member {
             latencies.push(results.recv().await??);
         }
         let elapsed = start.elapsed();
+        let cpu_nanos = meter.read().cpu;
         let mut latencies = latencies.concat();
         latencies.sort_unstable();
         let group = f64::from(group(call));
         let micros = |percent: usize| latencies[latencies.len() * percent / 100].as_secs_f64() * 1e6 / group;
-        let rate = latencies.len() as f64 * group / elapsed.as_secs_f64();
-        Ok(Sample { rate, median_micros: micros(50), p99_micros: micros(99) })
+        let calls = latencies.len() as f64 * group;
+        Ok(Sample {
+            rate: calls / elapsed.as_secs_f64(),
+            median_micros: micros(50),
+            p99_micros: micros(99),
+            cpu_micros: cpu_nanos as f64 / 1e3 / calls,
+            wake_ups: waiting.wake_ups() as f64 / calls,
+        })
     }
 }
 

@@ -1,5 +1,5 @@
-//! Measures a three-process `Store`: its [`commits`], its [`reads`], and its [`waits`] for slow disks and
-//! links.
+//! Measures a three-process `Store`: its [`commits`], its [`reads`], its [`waits`] for slow disks and links,
+//! and the cost of its [`waiters`].
 //!
 //! Each side has its own three processes, which are idle while another side is measured.
 
@@ -10,6 +10,8 @@ mod machines;
 pub(crate) mod member;
 mod protocol;
 mod reads;
+mod waiters;
+mod waiting;
 mod waits;
 
 use crate::Result;
@@ -23,8 +25,12 @@ const ROUNDS: usize = 5;
 /// Prints a table. It takes an empty directory and the number of rounds.
 type Part = fn(&Path, usize) -> Result;
 
-const PARTS: [(&str, Part); 3] =
-    [("commits", commits::measure), ("reads", reads::measure), ("waits", waits::measure)];
+const PARTS: [(&str, Part); 4] = [
+    ("commits", commits::measure),
+    ("reads", reads::measure),
+    ("waits", waits::measure),
+    ("waiters", waiters::measure),
+];
 
 /// Runs `store DIRECTORY [ROUNDS] [PART..]`.
 pub(crate) fn run(arguments: &[String]) -> Result {

@@ -65,6 +65,27 @@ pub(super) enum Load {
     Callers(usize, Call),
     /// This many calls per second, whether or not the earlier ones have completed.
     Rate(u32, Call),
+    /// One caller that writes, while other tasks wait for changes.
+    WriterBeside(Waiters),
+}
+
+/// What those tasks wait for.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) enum Waiters {
+    None,
+    /// Indexes that the store does not reach, a different one for each task.
+    LaterIndexes,
+    NextIndex,
+    /// A channel of the runtime, to which one task passes each index. It shows what the wake-ups alone cost.
+    Floor,
+    Leader,
+    /// A projection of the state that does not change.
+    Constant,
+    State,
+    OtherKeysOfState,
+    KeyOfState,
+    OtherKeysOfMap,
+    KeyOfMap,
 }
 
 /// The result of a load.
@@ -74,6 +95,10 @@ pub(super) struct Sample {
     pub(super) rate: f64,
     pub(super) median_micros: f64,
     pub(super) p99_micros: f64,
+    /// The CPU time of the caller's process, per call.
+    pub(super) cpu_micros: f64,
+    /// The wake-ups of all [`Waiters`], per call.
+    pub(super) wake_ups: f64,
 }
 
 pub(super) fn median(samples: &[Sample], figure: fn(&Sample) -> f64) -> f64 {
