@@ -81,6 +81,6 @@ impl<D: DiskMachine> StoreHandle<OnDisk<D>> {
     ///
     /// This method is cancel safe. It has no side effects.
     pub async fn applied_after(&self, index: u64) -> Result<u64, StoreError> {
-        self.client.applied_after(index).await
+        self.client.applied_after(index)?.await
     }
 }

@@ -1,10 +1,10 @@
 //! Waits for the disk machine of this node.
 
 use super::Client;
+use crate::disk_machine::waiters::Wait;
 use crate::error::StoreError;
 use crate::server::Server;
-use crate::server::context::Cx;
-use crate::server::disk_machine::applying::Reached;
+use crate::server::disk_machine::waiting::Reached;
 use crate::server::reads::read::Freshness;
 use futures_util::future::BoxFuture;
 
@@ -13,32 +13,22 @@ impl Client {
     pub(crate) fn barrier(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
             let deadline = self.node.now() + self.call_timeout;
-            let wait_for_last_command = |server: &mut Server| {
-                let last = server.map_at(0).map_or(0, |map| map.machine.last());
-                server.wait_for_command(last)
-            };
-            let applied = match self.read_replica(Freshness::Linearizable, wait_for_last_command).await? {
-                Reached::Now(outcome) => return outcome.map(drop),
-                Reached::Later(applied) => applied,
-            };
+            let applied =
+                match self.read_replica(Freshness::Linearizable, Server::wait_for_last_command).await? {
+                    Reached::Now(outcome) => return outcome.map(drop),
+                    Reached::Later(applied) => applied,
+                };
             match self.node.with_timeout(self.time_until(deadline), applied).await {
-                Ok(applied) => applied.unwrap_or(Err(StoreError::Stopped)).map(drop),
+                Ok(applied) => applied.map(drop),
                 Err(_) => Err(self.node.with(|server, _| server.machine_timeout()).await?),
             }
         })
     }
 
-    pub(crate) fn applied_after(&self, index: u64) -> BoxFuture<'_, Result<u64, StoreError>> {
-        Box::pin(async move {
-            let wait = move |server: &mut Server, cx: &mut Cx| {
-                let applied = server.wait_for_command(index.saturating_add(1));
-                server.advance(cx); // a follower may be gathering the commands
-                applied
-            };
-            match self.node.with(wait).await? {
-                Reached::Now(outcome) => outcome,
-                Reached::Later(applied) => applied.await.unwrap_or(Err(StoreError::Stopped)),
-            }
-        })
+    pub(crate) fn applied_after(&self, index: u64) -> Result<Wait, StoreError> {
+        self.node.check_can_wait()?;
+        // The turn serves all callers that follow, so it does not belong to the trace of this one.
+        let queue_review = || devts::traces::untraced(|| self.node.post(Server::on_waiters));
+        Ok(self.waiters.wait(index.saturating_add(1), queue_review))
     }
 }

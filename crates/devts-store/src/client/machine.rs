@@ -71,7 +71,15 @@ impl Client {
         let timeout = self.call_timeout;
         let deadline = self.node.now() + timeout;
         let (reply, outcome) = oneshot::channel();
-        let request = Request { command, makes_room, priority: self.priority, timeout, deadline, reply };
+        let request = Request {
+            command,
+            makes_room,
+            priority: self.priority,
+            issuer: self.issuer,
+            timeout,
+            deadline,
+            reply,
+        };
         if let Some(arrivals) = self.commands.push(request) {
             // The turn serves all callers that follow, so it does not belong to the trace of this one.
             devts::traces::untraced(|| self.node.post(|server, cx| server.on_arrivals(arrivals, cx)));

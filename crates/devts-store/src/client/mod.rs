@@ -10,6 +10,7 @@ mod status;
 mod succession;
 mod writes;
 
+use crate::disk_machine::waiters::Waiters;
 use crate::error::StoreError;
 use crate::machine::callers::inbox::Request;
 use crate::machine::loan::LoanSlot;
@@ -19,12 +20,13 @@ use crate::server::reads::read::Freshness::Linearizable;
 use crate::server::reads::read::Read;
 use crate::storage::map::{Namespace, Versioned, Write};
 use crate::support::inbox::Inbox;
+use crate::support::lanes::Issuer;
 use crate::support::limits::{KEY_MAX, VALUE_MAX};
 use crate::support::overload::Priority;
 use crate::waiters::watchers::Change;
 use bytes::Bytes;
-use devts::Feed;
 use devts::toolkit::extension;
+use devts::{Feed, NodeId};
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,9 +47,11 @@ pub(crate) struct Client {
     commands: Arc<Inbox<Request>>,
     reads: Arc<Inbox<Read>>,
     lent_state: Arc<LoanSlot>,
+    waiters: Arc<Waiters>,
     /// The timeout of a call.
     call_timeout: Duration,
     priority: Priority,
+    issuer: Issuer,
 }
 
 impl Client {
@@ -56,9 +60,11 @@ impl Client {
             commands: extension(&node),
             reads: extension(&node),
             lent_state: extension(&node),
+            waiters: extension(&node),
             node,
             call_timeout: TIMEOUT,
             priority: Priority::Ordinary,
+            issuer: Issuer::ThisNode,
         }
     }
 
@@ -75,6 +81,11 @@ impl Client {
     /// See [`Priority::Urgent`].
     pub(crate) fn urgent(self) -> Client {
         Client { priority: Priority::Urgent, ..self }
+    }
+
+    /// Makes the calls wait in the [lane](crate::support::lanes) of another node.
+    pub(crate) fn on_behalf_of(self, client: NodeId) -> Client {
+        Client { issuer: Issuer::Client(client), ..self }
     }
 
     /// Validates a user's write, commits it, and returns its version.

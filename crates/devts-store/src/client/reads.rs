@@ -64,6 +64,7 @@ impl Client {
             work,
             freshness,
             priority: self.priority,
+            issuer: self.issuer,
             started,
             timeout: self.call_timeout,
             scope: Scope::current(),

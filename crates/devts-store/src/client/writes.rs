@@ -95,7 +95,7 @@ impl Client {
         let limit = if extension::<KnownLeader>(&self.node).is_local() { MAX_WRITES } else { MAX_CALLS };
         let started = self.node.now();
         let call = Applicant { bytes: write.len(), limit, started, timeout: self.call_timeout };
-        let result = match gate.enter(&self.node, call).await {
+        let result = match gate.enter_lane(&self.node, self.issuer, call).await {
             Ok(ticket) => self.write_since(write, started, self.call_timeout, Some(ticket)).await,
             Err(Refused::Congested) => Err(StoreError::Busy),
             Err(Refused::Stalled) => Err(StoreError::NoMajority),

@@ -18,6 +18,7 @@ pub(crate) mod spool;
 #[cfg(test)]
 mod tests;
 pub(crate) mod transfer;
+pub(crate) mod waiters;
 
 use crate::machine::At;
 use devts::Result;

@@ -1,6 +1,7 @@
 //! The requests that other nodes send to a store, and their handlers.
 
 use super::refusals::admit_write;
+use super::serving::{client_of_sender, serve};
 use crate::client::{Client, TIMEOUT};
 use crate::compat::frozen_texts;
 use crate::error::StoreError;
@@ -75,13 +76,12 @@ pub(crate) struct WatchRequest {
 
 impl ReadRequest {
     pub(crate) fn respond(self, reply: Reply<Page>, cx: &mut Cx) {
-        let store = Client::new(cx.handle()).within(Duration::from_millis(self.timeout_millis));
-        cx.spawn(async move {
-            match self.page(&store).await {
-                Ok(page) => reply.send(page),
-                Err(error) => reply.fail(frozen_texts::encode(&error)),
-            }
-        });
+        let store = client_of_sender(self.timeout_millis, cx);
+        serve(
+            reply,
+            cx,
+            async move { self.page(&store).await.map_err(|error| frozen_texts::encode(&error)) },
+        );
     }
 
     async fn page(self, store: &Client) -> Result<Page, StoreError> {
@@ -115,15 +115,15 @@ impl WriteRequest {
             Ok(guard) => guard,
             Err(error) => return reply.fail(frozen_texts::encode(&error)),
         };
-        let store = Client::new(cx.handle()).within(Duration::from_millis(self.timeout_millis));
+        let store = client_of_sender(self.timeout_millis, cx);
         let precondition = self.if_version.map_or(Precondition::Always, Precondition::Version);
         let put = store.put(Write { key: self.key, value: self.value, precondition });
-        cx.spawn(async move {
+        serve(reply, cx, async move {
             let _guard = guard;
             match put.await {
-                Ok(version) => reply.send(Some(version)),
-                Err(StoreError::Changed { .. }) => reply.send(None),
-                Err(error) => reply.fail(frozen_texts::encode(&error)),
+                Ok(version) => Ok(Some(version)),
+                Err(StoreError::Changed { .. }) => Ok(None),
+                Err(error) => Err(frozen_texts::encode(&error)),
             }
         });
     }
@@ -138,11 +138,10 @@ impl ForgetLeaseRequest {
                 false => lease.forget().await,
             }
         });
-        cx.spawn(async move {
+        serve(reply, cx, async move {
             match forget.await {
-                Ok(Ok(forgotten)) => reply.send(forgotten),
-                Ok(Err(error)) => reply.fail(frozen_texts::encode(&error)),
-                Err(_) => reply.fail(Error::msg(
+                Ok(forgotten) => forgotten.map_err(|error| frozen_texts::encode(&error)),
+                Err(_) => Err(Error::msg(
                     "timed out: the last holder of the lease may still have it. Use a timeout of at least \
                      1.25 times the lease duration",
                 )),

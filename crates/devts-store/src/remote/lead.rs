@@ -2,6 +2,7 @@
 
 #![allow(missing_docs, reason = "these items are public only for the `devts` command")]
 
+use super::serving::serve;
 use crate::client::Client;
 use crate::server::context::Cx;
 use devts::Event;
@@ -19,11 +20,6 @@ pub struct LeadRequest {
 impl LeadRequest {
     pub(crate) fn respond(self, reply: Reply<()>, cx: &Cx) {
         let store = Client::new(cx.handle()).within(self.timeout);
-        cx.spawn(async move {
-            match store.take_leadership().await {
-                Ok(()) => reply.send(()),
-                Err(error) => reply.fail(devts::Error::from(error)),
-            }
-        });
+        serve(reply, cx, async move { Ok(store.take_leadership().await?) });
     }
 }

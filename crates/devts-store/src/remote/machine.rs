@@ -4,6 +4,7 @@ use super::RemoteStore;
 use super::errors::{for_caller, is_outdated, sent_error};
 use super::refusals::admit_write;
 use super::route::Effect;
+use super::serving::{client_of_sender, serve};
 use crate::client::Client;
 use crate::compat::frozen_texts;
 use crate::error::{StoreError, UNKNOWN_QUERY};
@@ -15,7 +16,6 @@ use devts::errors::RequestError;
 use devts::handlers::Reply;
 use devts::{Event, NodeId};
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
 
 /// A command or a query for the state machine. The response is in the machine's own encoding.
 #[derive(Debug, Serialize, Deserialize, Event)]
@@ -32,16 +32,16 @@ pub(crate) struct MachineRequest {
 
 impl MachineRequest {
     pub(crate) fn respond(self, machine_type: MachineType, reply: Reply<Bytes>, cx: &mut Cx) {
-        let store = Client::new(cx.handle()).within(Duration::from_millis(self.timeout_millis));
+        let store = client_of_sender(self.timeout_millis, cx);
         let guard = match self.is_command.then(|| admit_write(cx)).transpose() {
             Ok(guard) => guard,
             Err(error) => return reply.fail(frozen_texts::encode(&error)),
         };
-        cx.spawn(async move {
+        serve(reply, cx, async move {
             let _guard = guard;
             match self.execute(machine_type, &store).await {
-                Ok(response) => reply.send(response.into()),
-                Err(error) => reply.fail(frozen_texts::encode(&error)),
+                Ok(response) => Ok(response.into()),
+                Err(error) => Err(frozen_texts::encode(&error)),
             }
         });
     }

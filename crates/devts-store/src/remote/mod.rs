@@ -11,6 +11,7 @@ pub(crate) mod lead;
 pub(crate) mod machine;
 mod refusals;
 mod route;
+mod serving;
 
 use crate::compat::frozen_texts;
 use crate::error::StoreError;

@@ -26,7 +26,6 @@ use crate::support::gate::Gate;
 use crate::support::overload::Excess;
 use crate::triage::Triage;
 use crate::waiters::watchers::Watchers;
-use devts::__private::Overload;
 use devts::rt::Disk;
 use devts::toolkit::extension;
 use std::path::PathBuf;
@@ -57,8 +56,6 @@ pub(super) struct Common {
     // The state machine, and what the program is waiting for. A disk error only delays these calls.
     pub(super) machine: RunningMachine,
     pub(super) host: Host,
-    /// Judges the waiting commands.
-    pub(super) overload: Overload,
     pub(super) reads: Reads,
     /// When a follower sends a batch of commands before the response to the previous one.
     pub(super) forwarding: Overlap,
@@ -99,7 +96,6 @@ impl Common {
             is_bootstrap_allowed: false,
             machine: RunningMachine::new(machine_type, scratch, triage),
             host: Host::in_memory(machine_type),
-            overload: Overload::default(),
             reads: Reads::default(),
             forwarding: Overlap::default(),
             watchers: Watchers::default(),
@@ -138,7 +134,7 @@ impl Common {
     /// Returns the kind of call that this node has been refusing lately.
     pub(super) fn excess(&self, cx: &Cx) -> Option<Excess> {
         let queues = [
-            (Excess::Commands, self.overload.is_overloaded(cx.now())),
+            (Excess::Commands, self.machine.callers.is_overloaded(cx.now())),
             (Excess::Reads, self.reads.is_overloaded(cx.now())),
             (Excess::Writes, extension::<Gate>(cx).is_overloaded(cx.now())),
         ];

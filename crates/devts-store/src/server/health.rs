@@ -101,7 +101,7 @@ impl Member {
             current_write: (self.journal_state == JournalState::Writing).then(|| self.latency.elapsed()),
             is_starting: !common.readiness.has_caught_up(),
             is_holding: common.machine.callers.longest_wait(cx.now()) >= HOLDING
-                || common.overload.is_overloaded(cx.now()),
+                || common.machine.callers.is_overloaded(cx.now()),
         };
         self.judge.on_poll(&poll, cx.now());
         self.review_health(common, cx);

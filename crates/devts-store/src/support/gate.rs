@@ -1,12 +1,13 @@
-//! Limits the calls that a client has in flight, and lets further ones wait in arrival order.
+//! Limits the calls that a client has in flight, and lets further ones wait in [lanes](super::lanes).
 //!
 //! Here they can still be refused without any effect. If they polled their receiver instead, the retries
 //! would add to its load, and would leave no capacity for the requests of leases, elections and the status.
 
 use super::byte_limit::{ByteLimit, Flight};
+use super::lanes::{Issuer, Lanes};
 use super::overload::{Excess, report_refusals};
 use super::sync::lock;
-use devts::__private::{Overload, Waiting};
+use devts::__private::Waiting;
 use devts::Cluster;
 use futures_channel::oneshot;
 use std::collections::BTreeMap;
@@ -27,20 +28,25 @@ pub struct Applicant {
 #[derive(Debug, Default)]
 pub struct Gate(Mutex<State>);
 
+/// The waiting calls by their numbers. Dropping the sender admits the call.
+type Queue = BTreeMap<u64, (Applicant, oneshot::Sender<()>)>;
+
 #[derive(Debug, Default)]
 struct State {
     /// The number and the size of the calls in flight.
     calls: usize,
     bytes: usize,
     byte_limit: ByteLimit,
-    /// The waiting calls by their numbers. Dropping the sender admits the call.
-    waiting: BTreeMap<u64, (Applicant, oneshot::Sender<()>)>,
+    waiting: Lanes<Queue>,
     last_number: u64,
     served: u64,
-    overload: Overload,
 }
 
 impl State {
+    fn next_waiting(&self) -> Option<Applicant> {
+        self.waiting.peek(|queue| queue.values().next().map(|(call, _)| *call))
+    }
+
     /// Counts a call as in flight if it fits.
     fn try_admit(&mut self, call: Applicant) -> bool {
         let fits =
@@ -57,6 +63,7 @@ impl State {
 #[derive(Debug)]
 pub struct Ticket {
     gate: Arc<Gate>,
+    issuer: Issuer,
     number: u64,
     bytes: usize,
     has_waited: bool,
@@ -78,12 +85,21 @@ impl Gate {
     ///
     /// Fails if the call has to wait too long.
     pub async fn enter(self: &Arc<Gate>, node: &Cluster, call: Applicant) -> Result<Ticket, Refused> {
-        let (ticket, admission) = self.enqueue(call);
+        self.enter_lane(node, Issuer::ThisNode, call).await
+    }
+
+    pub(crate) async fn enter_lane(
+        self: &Arc<Gate>,
+        node: &Cluster,
+        issuer: Issuer,
+        call: Applicant,
+    ) -> Result<Ticket, Refused> {
+        let (ticket, admission) = self.enqueue(issuer, call);
         let Some(admission) = admission else { return Ok(ticket.sent(call, node.now())) };
         let served = lock(&self.0).served;
         let waiting = || Waiting { waited: node.now().saturating_sub(call.started), timeout: call.timeout };
         let is_admitted = node.with_timeout(waiting().time_until_late(), admission).await.is_ok();
-        let must_refuse = self.must_refuse(waiting(), node.now());
+        let must_refuse = self.must_refuse(issuer, waiting(), node.now());
         match (must_refuse, is_admitted) {
             (false, true) => Ok(ticket.sent(call, node.now())),
             (false, false) if lock(&self.0).served == served => Err(Refused::Stalled),
@@ -92,7 +108,7 @@ impl Gate {
     }
 
     pub fn is_overloaded(&self, now: Duration) -> bool {
-        lock(&self.0).overload.is_overloaded(now)
+        lock(&self.0).waiting.is_overloaded(now)
     }
 
     /// Reports a call that fails with `Busy`.
@@ -101,12 +117,13 @@ impl Gate {
     }
 
     /// Also returns what the call has to wait for, unless it is admitted at once.
-    fn enqueue(self: &Arc<Gate>, call: Applicant) -> (Ticket, Option<oneshot::Receiver<()>>) {
+    fn enqueue(self: &Arc<Gate>, issuer: Issuer, call: Applicant) -> (Ticket, Option<oneshot::Receiver<()>>) {
         let mut state = lock(&self.0);
         state.last_number += 1;
-        let has_waited = !(state.waiting.is_empty() && state.try_admit(call));
+        let has_waited = !(state.next_waiting().is_none() && state.try_admit(call));
         let ticket = Ticket {
             gate: self.clone(),
+            issuer,
             number: state.last_number,
             bytes: call.bytes,
             has_waited,
@@ -116,13 +133,14 @@ impl Gate {
             return (ticket, None);
         }
         let (sender, admission) = oneshot::channel();
-        state.waiting.insert(ticket.number, (call, sender));
+        state.waiting.prune(Queue::is_empty, call.started);
+        state.waiting.of(issuer).calls.insert(ticket.number, (call, sender));
         (ticket, Some(admission))
     }
 
-    fn must_refuse(&self, call: Waiting, now: Duration) -> bool {
-        let State { overload, served, .. } = &mut *lock(&self.0);
-        overload.must_refuse(call, *served, now)
+    fn must_refuse(&self, issuer: Issuer, call: Waiting, now: Duration) -> bool {
+        let State { waiting, served, .. } = &mut *lock(&self.0);
+        waiting.of(issuer).overload.must_refuse(call, *served, now)
     }
 }
 
@@ -149,21 +167,21 @@ impl Drop for Ticket {
         // Dropping these wakes their tasks, so they outlast the lock.
         let mut admitted = Vec::new();
         let mut state = lock(&self.gate.0);
-        if state.waiting.remove(&self.number).is_none() {
+        if !self.has_waited || state.waiting.of(self.issuer).calls.remove(&self.number).is_none() {
             state.calls -= 1;
             state.bytes -= self.bytes;
         }
-        while let Some(&(next, _)) = state.waiting.values().next()
+        while let Some(next) = state.next_waiting()
             && state.try_admit(next)
         {
-            admitted.extend(state.waiting.pop_first());
+            admitted.extend(state.waiting.pop(Queue::pop_first));
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Applicant, Arc, Duration, Gate, lock};
+    use super::{Applicant, Arc, Duration, Gate, Issuer, lock};
 
     fn call(bytes: usize) -> Applicant {
         Applicant { bytes, limit: 10, started: Duration::ZERO, timeout: Duration::MAX }
@@ -172,9 +190,9 @@ mod tests {
     #[test]
     fn calls_pass_in_order_and_cancelled_ones_keep_no_capacity() {
         let gate = Arc::new(Gate::default());
-        let (first, _) = gate.enqueue(call(4 << 20));
-        let (large, _) = gate.enqueue(call(8 << 20));
-        let (small, admission) = gate.enqueue(call(1));
+        let (first, _) = gate.enqueue(Issuer::ThisNode, call(4 << 20));
+        let (large, _) = gate.enqueue(Issuer::ThisNode, call(8 << 20));
+        let (small, admission) = gate.enqueue(Issuer::ThisNode, call(1));
         let mut admission = admission.expect("it must not overtake the large call");
         assert_eq!(admission.try_recv(), Ok(None));
         drop(large);

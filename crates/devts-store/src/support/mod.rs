@@ -9,6 +9,7 @@ pub mod feed;
 pub mod gate;
 pub mod hash;
 pub(crate) mod inbox;
+pub(crate) mod lanes;
 pub mod limits;
 pub(crate) mod logging;
 pub mod network;

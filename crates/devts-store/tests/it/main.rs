@@ -14,6 +14,7 @@ mod copies;
 mod data_loss;
 mod disk_machine;
 mod disks;
+mod dropped_calls;
 mod elections;
 mod embedding;
 mod failed_listing;
@@ -50,6 +51,7 @@ mod startup;
 mod status;
 mod timers;
 mod traffic;
+mod waiters;
 mod zeroed_logs;
 mod zones;
 

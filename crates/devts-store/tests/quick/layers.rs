@@ -16,6 +16,7 @@ const LAYERS: &[&str] = &[
     "support::inbox",
     "support::overload",
     "support::byte_limit",
+    "support::lanes",
     "support::gate",
     "support::attempt",
     "support::stamp",

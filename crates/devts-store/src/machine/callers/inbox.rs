@@ -1,8 +1,9 @@
-//! The commands in the node's inbox. Their order there is the order in which they are applied.
+//! The commands in the node's inbox. Those of one issuer are applied in their order there.
 
 use crate::error::StoreError;
 use crate::machine::erased::AnyReply;
 use crate::support::inbox::{self, Queued};
+use crate::support::lanes::Issuer;
 use crate::support::overload::Priority;
 use bytes::{Bytes, BytesMut};
 use devts::__private::Waiting;
@@ -24,6 +25,7 @@ pub(crate) struct Request {
     pub(crate) command: Bytes,
     pub(crate) makes_room: bool,
     pub(crate) priority: Priority,
+    pub(crate) issuer: Issuer,
     pub(crate) timeout: Duration,
     pub(crate) deadline: Duration,
     /// Dropped without an outcome if the node stops.
@@ -76,7 +78,15 @@ pub(super) mod tests {
         let command = command.into();
         let priority = Priority::Ordinary;
         (
-            Request { command, makes_room: false, priority, timeout: DEADLINE, deadline: DEADLINE, reply },
+            Request {
+                command,
+                makes_room: false,
+                priority,
+                issuer: Issuer::ThisNode,
+                timeout: DEADLINE,
+                deadline: DEADLINE,
+                reply,
+            },
             outcome,
         )
     }

@@ -1,8 +1,8 @@
 //! Tracks the commands of this node's callers until they are applied.
 //!
-//! A command enters the [`inbox`], *waits* for admission and for room in the [`window`], and is then [`sent`]
-//! to the leader in a batch. One that the leader has refused or lost waits again in its old place, and must
-//! be admitted again.
+//! A command enters the [`inbox`], *waits* in the [lane](crate::support::lanes) of its issuer for admission
+//! and for room in the [`window`], and is then [`sent`] to the leader in a batch. One that the leader has
+//! refused or lost waits again in its old place, and must be admitted again.
 
 pub(crate) mod call;
 mod gathering;
@@ -17,7 +17,9 @@ use super::erased::AnyReply;
 use crate::error::StoreError;
 use crate::storage::record::Position;
 use crate::support::byte_limit::{ByteLimit, Flight};
+use crate::support::lanes::{Issuer, Lane, Lanes};
 use call::{Call, Pause};
+use devts::__private::Overload;
 use gathering::Gathering;
 use inbox::{Arrivals, Outcome};
 use sent::{Batch, Sendable, Sent, SentCommand};
@@ -44,8 +46,8 @@ pub(crate) enum Verdict {
 #[derive(Default)]
 pub(crate) struct Callers {
     arrivals: Option<Arrivals>,
-    /// Ordered by number.
-    waiting: VecDeque<Call>,
+    /// Each lane is ordered by number.
+    waiting: Lanes<VecDeque<Call>>,
     sent: Sent,
     gathering: Gathering,
     window: Window,
@@ -77,7 +79,15 @@ impl Callers {
     }
 
     fn has_waiting(&self) -> bool {
-        self.arrivals.is_some() || !self.waiting.is_empty()
+        self.arrivals.is_some() || self.next_waiting().is_some()
+    }
+
+    fn next_waiting(&self) -> Option<&Call> {
+        self.waiting.peek(VecDeque::front)
+    }
+
+    fn lane_of(&mut self, call: &Call) -> &mut VecDeque<Call> {
+        &mut self.waiting.of(call.request.issuer).calls
     }
 
     pub(crate) fn has_capacity(&self) -> bool {
@@ -85,7 +95,7 @@ impl Callers {
     }
 
     fn is_window_full(&self) -> bool {
-        self.waiting.front().is_some_and(|next| self.sent.len() >= self.window.size(next.request.timeout))
+        self.next_waiting().is_some_and(|next| self.sent.len() >= self.window.size(next.request.timeout))
     }
 
     /// Returns whether calls wait because this node or the leader has too many commands in progress.
@@ -93,9 +103,15 @@ impl Callers {
         self.is_window_full() || self.refused == Some(StoreError::Busy)
     }
 
-    /// Returns for how long the first waiting call has been held back.
+    /// Returns whether the excess of an issuer has been refused lately.
+    pub(crate) fn is_overloaded(&self, now: Duration) -> bool {
+        self.waiting.is_overloaded(now)
+    }
+
+    /// Returns for how long the oldest waiting call has been held back.
     pub(crate) fn longest_wait(&self, now: Duration) -> Duration {
-        self.waiting.front().map_or(Duration::ZERO, |call| call.request.waiting(now).waited)
+        let oldest = self.waiting.iter().filter_map(|lane| lane.calls.front());
+        oldest.map(|call| call.request.waiting(now).waited).max().unwrap_or_default()
     }
 
     pub(crate) fn served(&self) -> u64 {
@@ -116,10 +132,14 @@ impl Callers {
     pub(crate) fn take_arrivals(&mut self, mut random: impl FnMut() -> u64) {
         for request in self.arrivals.take().map(Arrivals::take).unwrap_or_default() {
             let id = random();
-            let sequence = *self.first_id.get_or_insert(id);
+            let sequence = match request.issuer {
+                Issuer::ThisNode => *self.first_id.get_or_insert(id),
+                Issuer::Client(_) => id, // no order is promised for its commands
+            };
             self.last_number += 1;
             self.check.iter().for_each(|check| check.call_started(id, sequence));
-            self.waiting.push_back(Call { request, id, number: self.last_number, confirmation: None });
+            let call = Call { request, id, number: self.last_number, confirmation: None };
+            self.lane_of(&call).push_back(call);
         }
     }
 
@@ -140,7 +160,7 @@ impl Callers {
     pub(crate) fn is_gathering(&self) -> bool {
         // Calls in `waiting` were already delayed once, by a full batch, a refusal or a tick.
         let arrived_bytes = || self.arrivals.as_ref().map_or(0, Arrivals::bytes);
-        self.waiting.is_empty() && self.gathering.should_wait(!self.sent.is_empty(), arrived_bytes)
+        self.next_waiting().is_none() && self.gathering.should_wait(!self.sent.is_empty(), arrived_bytes)
     }
 
     /// See [`Gathering::end_turn`].
@@ -152,9 +172,10 @@ impl Callers {
         self.gathering.on_callers_ran();
     }
 
-    /// Passes each waiting call to `judge` in order, and removes and returns the calls of the next batch.
+    /// Passes each waiting call to `judge` in its turn, and removes and returns the calls of the next batch.
     pub(crate) fn admit(&mut self, mut judge: impl FnMut(&mut Call) -> Verdict) -> Vec<Call> {
-        let mut admitted = Vec::with_capacity(self.waiting.len().min(BATCH_BYTES / OVERHEAD));
+        let waiting: usize = self.waiting.iter().map(|lane| lane.calls.len()).sum();
+        let mut admitted = Vec::with_capacity(waiting.min(BATCH_BYTES / OVERHEAD));
         let mut kept = Vec::new();
         let mut is_blocked = false;
         let mut bytes = 0;
@@ -162,7 +183,7 @@ impl Callers {
         let mut sized_for = None;
         let mut window = 0;
         while bytes < BATCH_BYTES
-            && let Some(timeout) = self.waiting.front().map(|call| call.request.timeout)
+            && let Some(timeout) = self.next_waiting().map(|call| call.request.timeout)
         {
             if sized_for.replace(timeout) != Some(timeout) {
                 window = self.window.size(timeout);
@@ -170,7 +191,7 @@ impl Callers {
             if self.sent.len() + admitted.len() >= window {
                 break;
             }
-            let mut call = self.waiting.pop_front().expect("its timeout was just read");
+            let mut call = self.waiting.pop(VecDeque::pop_front).expect("its timeout was just read");
             if call.request.reply.is_canceled() {
                 continue;
             }
@@ -190,25 +211,34 @@ impl Callers {
                 Verdict::Fail(error) => self.end(call, Err(error)),
             }
         }
-        kept.into_iter().rev().for_each(|call| self.waiting.push_front(call));
+        kept.into_iter().rev().for_each(|call| self.lane_of(&call).push_front(call));
         admitted
     }
 
     /// Returns the waiting call with this number.
     pub(crate) fn waiting_mut(&mut self, number: u64) -> Option<&mut Call> {
-        let index = self.waiting.binary_search_by_key(&number, |call| call.number).ok()?;
-        self.waiting.get_mut(index)
+        self.waiting.iter_mut().find_map(|lane| {
+            let index = lane.calls.binary_search_by_key(&number, |call| call.number).ok()?;
+            lane.calls.get_mut(index)
+        })
     }
 
-    /// Fails the waiting calls for which `error_of` returns an error.
-    pub(crate) fn fail_waiting(&mut self, mut error_of: impl FnMut(&Call) -> Option<StoreError>) {
-        for call in std::mem::take(&mut self.waiting) {
-            match error_of(&call) {
-                Some(error) => self.end(call, Err(error)),
-                None if call.request.reply.is_canceled() => {}
-                None => self.waiting.push_back(call),
+    /// Fails the waiting calls for which `error_of` returns an error. It also gets the judge of their lane.
+    pub(crate) fn fail_waiting(
+        &mut self,
+        mut error_of: impl FnMut(&Call, &mut Overload) -> Option<StoreError>,
+    ) {
+        let mut waiting = std::mem::take(&mut self.waiting);
+        for Lane { calls, overload, .. } in waiting.iter_mut() {
+            for call in std::mem::take(calls) {
+                match error_of(&call, overload) {
+                    Some(error) => self.end(call, Err(error)),
+                    None if call.request.reply.is_canceled() => {}
+                    None => calls.push_back(call),
+                }
             }
         }
+        self.waiting = waiting;
     }
 
     /// Records that these calls are sent to the leader of `term`.
@@ -288,14 +318,19 @@ impl Callers {
 
     fn requeue(&mut self, calls: Vec<Call>) {
         if !calls.is_empty() {
-            self.waiting.extend(calls);
-            self.waiting.make_contiguous().sort_by_key(|call| call.number);
+            calls.into_iter().for_each(|call| self.lane_of(&call).push_back(call));
+            for lane in self.waiting.iter_mut() {
+                lane.calls.make_contiguous().sort_by_key(|call| call.number);
+            }
         }
     }
 
-    /// Fails the calls that have timed out, drops those that were cancelled, and ends all pauses.
+    /// Fails the calls that have timed out, drops the waiting ones that were cancelled, and ends all pauses.
+    ///
+    /// A command that was sent is applied even if it is cancelled, so it keeps its place in the window.
+    /// Otherwise callers that give up quickly could fill the Raft log with any amount of work.
     pub(crate) fn tick(&mut self, now: Duration) {
-        let has_ended = |call: &Call| now >= call.request.deadline || call.request.reply.is_canceled();
+        let has_ended = |call: &Call| now >= call.request.deadline;
         for SentCommand { call, load, .. } in self.sent.remove_if(has_ended) {
             self.window.on_reply(load); // or a machine that is too slow for any reply would never be measured
             self.end(call, Err(StoreError::Unknown));
@@ -305,8 +340,10 @@ impl Callers {
             self.byte_limit.on_end(flight, now);
         }
         let error = self.refused.clone().unwrap_or(StoreError::NoMajority);
-        self.fail_waiting(|call| has_ended(call).then(|| error.clone()));
-        for confirmation in self.waiting.iter_mut().filter_map(|call| call.confirmation.as_mut()) {
+        self.fail_waiting(|call, _| has_ended(call).then(|| error.clone()));
+        self.waiting.prune(VecDeque::is_empty, now);
+        let waiting = self.waiting.iter_mut().flat_map(|lane| &mut lane.calls);
+        for confirmation in waiting.filter_map(|call| call.confirmation.as_mut()) {
             confirmation.pause.take_if(|pause| *pause == Pause::Tick);
         }
         self.is_paused = false;

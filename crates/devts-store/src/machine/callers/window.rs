@@ -18,8 +18,11 @@ use std::time::Duration;
 /// so that one cheap command cannot admit any number of expensive ones.
 const INITIAL: usize = 256;
 const GROWTH: usize = 4;
-/// The most work that is aimed at. Reads on all nodes wait for it, however patient the writer is.
-const MAX_WORK: Duration = Duration::from_secs(2);
+/// The most work that is aimed at, however patient the writer is. The calls of all nodes wait for it.
+///
+/// It must not exceed the aim of the default timeout. A node that aims higher than the others takes all work
+/// for itself, because they measure too much of it and keep narrowing their windows.
+const MAX_WORK: Duration = Duration::from_secs(1);
 /// The time of a batch with at most this many commands may be all overhead.
 const SMALL_BATCH: usize = 4;
 
@@ -103,7 +106,7 @@ mod tests {
         assert_eq!(size_after(&mut window, 200, 2000), 101);
         assert_eq!(
             [TIMEOUT / 4, TIMEOUT * 100, Duration::ZERO].map(|timeout| window.size(timeout)),
-            [26, 201, 1]
+            [26, 101, 1]
         );
     }
 

@@ -10,15 +10,13 @@ use crate::raft::replica::{Applied, Effect, Replica};
 use crate::rules::files::next_base;
 use crate::server::Server;
 use crate::server::context::Cx;
+use crate::server::member::Member;
 use crate::server::phase::Fault;
 use crate::storage::encoded::BaseState;
-use crate::storage::gaps;
 use crate::storage::record::Position;
 use crate::support::logging::log_line;
 use crate::triage::Triage;
-use futures_channel::oneshot::{Receiver, channel};
 use log::Level;
-use std::ops::Range;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::applying";
@@ -33,16 +31,6 @@ const GATHERED_BYTES: usize = 512 << 10;
 /// The delay before a batch is retried on a full disk.
 const FULL_RETRY: Duration = Duration::from_secs(1);
 
-const UNDONE: StoreError = StoreError::Invalid {
-    text: "a restore or a recovery has undone the command with this index: read the state again from the start",
-};
-
-/// The index of a disk machine's last command, for a caller that needs it to reach a certain one.
-pub(crate) enum Reached {
-    Now(Result<u64, StoreError>),
-    Later(Receiver<Result<u64, StoreError>>),
-}
-
 impl Worker {
     /// Queues an entry that the replica has applied, if it is a command.
     pub(in crate::server) fn enqueue(&mut self, applied: &Applied, now: Duration) {
@@ -55,18 +43,8 @@ impl Worker {
     pub(in crate::server) fn forget_history(&mut self) {
         self.is_verified = false;
         self.sampler.cancel();
-        self.fail_waiters(&StoreError::Invalid { text: "the store is being restored, and gets another id" });
-    }
-
-    /// Returns whether a caller waits while the machine is idle, although it has commands to apply.
-    pub(in crate::server) fn holds_back_awaited_commands(&self) -> bool {
-        !self.waiters.is_empty() && self.jobs.is_idle() && self.backlog.first().is_some()
-    }
-
-    pub(super) fn fail_waiters(&mut self, error: &StoreError) {
-        for waiter in std::mem::take(&mut self.waiters).into_values().flatten() {
-            _ = waiter.send(Err(error.clone()));
-        }
+        self.waiters
+            .fail_all(&StoreError::Invalid { text: "the store is being restored, and gets another id" });
     }
 
     /// Starts over with the commands in the replica's map.
@@ -88,7 +66,7 @@ impl Worker {
     /// Acts on the progress of the machine, and gives it more work if it is idle.
     pub(in crate::server) fn advance(
         &mut self,
-        replica: &mut Replica,
+        member: &mut Member,
         machine: &mut RunningMachine,
         cx: &Cx,
     ) -> Result<(), Fault> {
@@ -96,6 +74,7 @@ impl Worker {
         if self.installing.is_set() && !self.is_verified {
             return Ok(());
         }
+        let replica = &mut member.replica;
         self.verify_files(replica)?;
         if !self.has_usable_files(replica) {
             return Ok(());
@@ -106,12 +85,8 @@ impl Worker {
         }
         let applied = self.files.applied;
         self.backlog.remove_until(applied.index);
-        self.refuse_undone_cursors(replica);
-        while self.is_verified
-            && let Some(due) = self.waiters.first_entry().filter(|first| *first.key() <= applied.index)
-        {
-            due.remove().into_iter().for_each(|waiter| _ = waiter.send(Ok(applied.index)));
-        }
+        self.wake_waiters(member);
+        let replica = &member.replica;
         machine.set_time(applied.time);
         let is_paused = self.full_disk.as_ref().is_some_and(|full| cx.now() < full.retry_at);
         if self.jobs.is_idle() && !is_paused && !self.is_gathering(replica, machine, cx) {
@@ -127,24 +102,9 @@ impl Worker {
     /// last commands of a burst are therefore not delayed.
     fn is_gathering(&self, replica: &Replica, machine: &RunningMachine, cx: &Cx) -> bool {
         let expects_more = !replica.is_leader() && replica.applied() < replica.last().index;
-        let is_awaited = !self.waiters.is_empty() || !machine.callers.is_idle();
+        let is_awaited = || !machine.callers.is_idle() || self.is_backlog_awaited();
         let is_small = self.backlog.first().is_some() && self.backlog.bytes() < GATHERED_BYTES;
-        expects_more && !is_awaited && is_small && self.backlog.lag(cx.now()) < GATHERING
-    }
-
-    /// Fails the callers that wait for the successor of a command which a restore has undone.
-    fn refuse_undone_cursors(&mut self, replica: &Replica) {
-        if self.waiters.is_empty() {
-            return;
-        }
-        let gaps = gaps::of(replica.map());
-        self.waiters.retain(|next, waiters| {
-            let is_undone = is_undone(*next, gaps.clone());
-            if is_undone {
-                waiters.drain(..).for_each(|waiter| _ = waiter.send(Err(UNDONE)));
-            }
-            !is_undone
-        });
+        expects_more && is_small && !is_awaited() && self.backlog.lag(cx.now()) < GATHERING
     }
 
     fn start_next_job(&mut self, triage: &Triage, cx: &Cx) {
@@ -179,30 +139,7 @@ impl Worker {
     }
 }
 
-/// Returns whether the index before `next` is no longer part of the history.
-fn is_undone(next: u64, mut gaps: impl Iterator<Item = Range<u64>>) -> bool {
-    gaps.any(|gap| gap.contains(&next.saturating_sub(1)))
-}
-
 impl Server {
-    /// Yields the index of the disk machine's last command, once that is at least `index`.
-    pub(crate) fn wait_for_command(&mut self, index: u64) -> Reached {
-        let worker = self.common.host.worker();
-        let replica = self.phase.replica();
-        let has_command = |replica| worker.has_verified_files(replica) && worker.files_cover(replica, index);
-        if self.phase.known().has_yielded_for_good() {
-            Reached::Now(Err(StoreError::NoMajority))
-        } else if replica.is_some_and(|replica| is_undone(index, gaps::of(replica.map()))) {
-            Reached::Now(Err(UNDONE))
-        } else if replica.is_some_and(has_command) {
-            Reached::Now(Ok(worker.files.applied.index))
-        } else {
-            let (sender, receiver) = channel();
-            worker.waiters.entry(index).or_default().push(sender);
-            Reached::Later(receiver)
-        }
-    }
-
     fn on_batch_applied(&mut self, applied: Result<AppliedBatch, NoSpace>, cx: &Cx) {
         let worker = self.common.host.worker();
         match applied {

@@ -2,6 +2,7 @@
 
 use super::Worker;
 use super::founding::measured_or_empty;
+use super::waiting::OwnedWaiters;
 use crate::disk_machine::engine::{Engine, Files, Outcome};
 use crate::machine::format::guard;
 use crate::server::Server;
@@ -18,7 +19,7 @@ use crate::support::logging::{log_line, with_store_name};
 use crate::support::sync::lock;
 use devts::data::DataError;
 use devts::errors::JoinError;
-use devts::toolkit::unblock_disk;
+use devts::toolkit::{extension, unblock_disk};
 use log::Level;
 use std::collections::VecDeque;
 use std::fmt;
@@ -114,6 +115,7 @@ impl Worker {
         activity: &Activity,
         cx: &mut Cx,
     ) -> devts::Result {
+        self.waiters = OwnedWaiters(extension(cx));
         let engine = self.jobs.engine.clone();
         let disk = directory.disk.clone();
         let take_lock = move || {
@@ -146,7 +148,7 @@ impl Worker {
     /// Syncs the machine and drops it, so that its files can be opened again once the node has stopped.
     pub(in crate::server) async fn close(&mut self, cx: &mut Cx) -> Result<(), Fault> {
         self.jobs.is_busy = true;
-        self.waiters.clear();
+        self.waiters.close();
         self.transfer.upgrade().inspect(|transfer| transfer.cancel());
         self.sampler.close(cx).await;
         let engine = self.jobs.engine.clone();

@@ -17,7 +17,7 @@
 //! [`rules::files`](crate::rules::files) has the decisions, and [`invariants`] checks their result. The rest of
 //! the server reaches this module through its [`Host`](super::host::Host).
 
-pub(crate) mod applying;
+mod applying;
 mod backpressure;
 mod founding;
 mod history;
@@ -31,24 +31,23 @@ mod review;
 mod sampling;
 mod space;
 mod transfers;
+pub(crate) mod waiting;
 
 use crate::disk_machine::backlog::Backlog;
 use crate::disk_machine::engine::{Engine, Files};
 use crate::disk_machine::erased::AnyDiskMachine;
 use crate::disk_machine::transfer::Transfer;
-use crate::error::StoreError;
 use crate::raft::placement::InitialFiles;
 use crate::raft::replica::Replica;
 use crate::rules::files::are_usable;
 use crate::support::busy::Busy;
-use futures_channel::oneshot::Sender;
 use jobs::Jobs;
 use leadership::SnapshotFailures;
 use sampling::Sampler;
 use space::{FullDisk, NearReserve};
-use std::collections::BTreeMap;
 use std::sync::Weak;
 use std::time::Duration;
+use waiting::OwnedWaiters;
 
 /// The state of the turns that drive a disk machine. Like the machine's files, it outlasts the phases.
 #[derive(Debug, Default)]
@@ -67,8 +66,7 @@ pub(super) struct Worker {
     next_sync: Duration,
     full_disk: Option<FullDisk>,
     near_reserve: Option<NearReserve>,
-    /// The local callers that wait for the machine, by the index of the command that they need.
-    waiters: BTreeMap<u64, Vec<Sender<Result<u64, StoreError>>>>,
+    waiters: OwnedWaiters,
     /// When a follower that refuses entries next responds to its leader.
     next_response: Duration,
     /// The files when the node started, if they contained no command.

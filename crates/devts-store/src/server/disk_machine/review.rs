@@ -1,7 +1,6 @@
 //! The part of a tick that concerns a disk machine.
 
 use super::Worker;
-use crate::error::StoreError;
 use crate::machine::running::RunningMachine;
 use crate::server::context::Cx;
 use crate::server::member::Member;
@@ -20,16 +19,10 @@ impl Worker {
         replacement: &Replacement,
         cx: &Cx,
     ) -> Result<(), Fault> {
-        self.waiters.retain(|_, waiters| {
-            waiters.retain(|waiter| !waiter.is_canceled());
-            !waiters.is_empty()
-        });
         self.log_progress(member.map(|member| &member.replica), cx);
         let Some(member) = member else { return Ok(()) };
         self.protect_foreign_files(member, replacement)?;
-        if member.known.has_yielded_for_good() {
-            self.fail_waiters(&StoreError::NoMajority);
-        }
+        self.wake_waiters(member); // a machine without usable files does not advance
         if cx.now() >= self.next_requests {
             self.next_requests = cx.now() + REQUEST_INTERVAL;
             self.request_rounds += 1;

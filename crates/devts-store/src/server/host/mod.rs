@@ -123,7 +123,7 @@ impl Host {
         match &mut self.0 {
             Kind::None => {}
             Kind::Memory => member.begin_compaction(machine, cx),
-            Kind::Disk(worker) => worker.advance(&mut member.replica, machine, cx)?,
+            Kind::Disk(worker) => worker.advance(member, machine, cx)?,
         }
         Ok(())
     }

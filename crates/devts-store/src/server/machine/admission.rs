@@ -66,14 +66,14 @@ impl Server {
     pub(in crate::server) fn review_calls(&mut self, cx: &mut Cx) {
         let now = cx.now();
         let holds = Holds::new(self.phase.member(), &self.common, now);
-        let Common { machine, host, overload, .. } = &mut self.common;
+        let Common { machine, host, .. } = &mut self.common;
         let callers = &mut machine.callers;
         callers.take_arrivals(|| cx.random());
         callers.on_progress(host.applied_at(self.phase.replica()));
         let of_congestion = callers.is_congested().then_some(&StoreError::Busy);
         let served = callers.served();
         let mut busy = 0;
-        callers.fail_waiting(|call| {
+        callers.fail_waiting(|call, overload| {
             let error = match holds.of(call) {
                 Some(Hold::Refuse(error)) => return Some(error.clone()),
                 Some(Hold::Retry(error)) => error,
@@ -89,7 +89,7 @@ impl Server {
             must_fail.then(|| error.clone())
         });
         callers.tick(now);
-        report_refusals(cx, busy, overload.is_overloaded(now).then_some(Excess::Commands));
+        report_refusals(cx, busy, callers.is_overloaded(now).then_some(Excess::Commands));
     }
 
     /// Fails all calls as their deadlines would.

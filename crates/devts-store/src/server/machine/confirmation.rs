@@ -123,7 +123,7 @@ impl Server {
                 .common
                 .machine
                 .callers
-                .fail_waiting(|call| (call.number == *number).then(|| error.clone()));
+                .fail_waiting(|call, _| (call.number == *number).then(|| error.clone()));
         }
         let error = outcome.as_ref().ok().and_then(|unresponsive| self.unresponsive_error(unresponsive));
         update(&mut self.common, numbers, |confirmation| {

@@ -20,8 +20,8 @@ use crate::error::StoreError;
 use crate::raft::lateness::TICK;
 use crate::raft::message::{AttestedRead, ClientRequest, ClientResponse};
 use crate::support::inbox::{Arrivals, Queued};
+use crate::support::lanes::{Lane, Lanes};
 use crate::support::overload::{Excess, Priority, report_refusals};
-use devts::__private::Overload;
 use devts::NodeId;
 use devts::errors::RequestError;
 use queue::Queue;
@@ -45,31 +45,30 @@ pub(super) struct Reads {
     /// only lags recovers from that.
     suspended: Vec<Read>,
     urgent: Queue,
-    ordinary: Queue,
+    ordinary: Lanes<Queue>,
     slices: Slices,
     served: u64,
-    overload: Overload,
 }
 
 impl Reads {
     pub(super) fn is_overloaded(&self, now: Duration) -> bool {
-        self.overload.is_overloaded(now)
+        self.ordinary.is_overloaded(now)
     }
 
     fn enqueue(&mut self, index: u64, read: Read) {
         // A node without a replica has applied index 0.
         match read.priority {
             Priority::Urgent => self.urgent.push(index.max(1), read),
-            Priority::Ordinary => self.ordinary.push(index.max(1), read),
+            Priority::Ordinary => self.ordinary.of(read.issuer).calls.push(index.max(1), read),
         }
     }
 
     fn has_due(&self, applied: u64) -> bool {
-        self.urgent.has_due(applied) || self.ordinary.has_due(applied)
+        self.urgent.has_due(applied) || self.ordinary.iter().any(|lane| lane.calls.has_due(applied))
     }
 
     fn pop_due(&mut self, applied: u64) -> Option<Read> {
-        self.urgent.pop_due(applied).or_else(|| self.ordinary.pop_due(applied))
+        self.urgent.pop_due(applied).or_else(|| self.ordinary.pop(|reads| reads.pop_due(applied)))
     }
 
     fn on_response(&mut self, request: IndexRequest, response: Result<u64, StoreError>, now: Duration) {
@@ -88,18 +87,21 @@ impl Reads {
     fn review_queues(&mut self, applied: u64, of_lag: &StoreError, now: Duration) -> u64 {
         self.urgent.fail(|index, read| (index > applied && read.has_expired(now)).then(|| of_lag.clone()));
         let mut busy = 0;
-        self.ordinary.fail(|index, read| {
-            let error = if index > applied {
-                read.has_expired(now).then(|| of_lag.clone())
-            } else {
-                let must_refuse = self.slices.has_backlog()
-                    && (self.overload.must_refuse(read.waiting(now), self.served, now)
-                        || read.has_expired(now));
-                must_refuse.then_some(StoreError::Busy)
-            };
-            busy += u64::from(error == Some(StoreError::Busy));
-            error
-        });
+        for Lane { calls, overload, .. } in self.ordinary.iter_mut() {
+            calls.fail(|index, read| {
+                let error = if index > applied {
+                    read.has_expired(now).then(|| of_lag.clone())
+                } else {
+                    let must_refuse = self.slices.has_backlog()
+                        && (overload.must_refuse(read.waiting(now), self.served, now)
+                            || read.has_expired(now));
+                    must_refuse.then_some(StoreError::Busy)
+                };
+                busy += u64::from(error == Some(StoreError::Busy));
+                error
+            });
+        }
+        self.ordinary.prune(Queue::is_empty, now);
         busy
     }
 }

@@ -18,6 +18,10 @@ impl Queue {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Returns whether a read can run on a replica that has applied this index.
     pub(super) fn has_due(&self, applied: u64) -> bool {
         self.0.front().is_some_and(|(index, _)| *index <= applied)

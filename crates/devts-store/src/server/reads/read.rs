@@ -3,6 +3,7 @@
 use crate::error::StoreError;
 use crate::server::Server;
 use crate::support::inbox::Queued;
+use crate::support::lanes::Issuer;
 use crate::support::overload::Priority;
 use devts::__private::{Scope, Waiting};
 use futures_channel::oneshot::Sender;
@@ -44,6 +45,7 @@ pub(crate) struct Read {
     pub(crate) work: Box<dyn Work>,
     pub(crate) freshness: Freshness,
     pub(crate) priority: Priority,
+    pub(crate) issuer: Issuer,
     pub(crate) started: Duration,
     pub(crate) timeout: Duration,
     pub(crate) scope: Scope,

@@ -112,6 +112,18 @@ impl Instance {
         self.before(COSTLY, move || Ok((0..syncs).try_for_each(|_| file.sync())?));
     }
 
+    /// Makes each [`COSTLY`] entry take 20 ms, and forgets the earlier entries so that the file stays small.
+    pub(crate) fn discard_entries_slowly(&self, host: &sim::Machine) {
+        const SYNCS_PER_SECOND: u64 = 20_000;
+        host.disk().set_speed(Some(SYNC_BYTES * SYNCS_PER_SECOND));
+        let file = host.disk().open("busy").unwrap();
+        let entries = self.entries.clone();
+        self.before(COSTLY, move || {
+            entries.with(Vec::clear);
+            Ok((0..SYNCS_PER_SECOND / 50).try_for_each(|_| file.sync())?)
+        });
+    }
+
     /// Waits until the node stops with an error that contains `text`.
     pub(crate) async fn assert_fails_with(&self, text: &str) {
         let error = self.store.node().stopped().await.unwrap_err().to_string();

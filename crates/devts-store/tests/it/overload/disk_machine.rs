@@ -11,7 +11,7 @@ use futures_util::future::{join, join_all};
 /// The commands per second that each machine applies.
 pub(super) const CAPACITY: u32 = 100;
 
-pub(super) async fn start(world: &World, hosts: &[Machine]) -> Result<Vec<Instance>> {
+pub(crate) async fn start(world: &World, hosts: &[Machine]) -> Result<Vec<Instance>> {
     logs::capture();
     let nodes = Instance::start_all(hosts).await?;
     for (node, host) in nodes.iter().zip(hosts) {

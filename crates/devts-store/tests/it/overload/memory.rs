@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 const CAPACITY: u32 = 100;
 
 #[derive(Default, Serialize, Deserialize)]
-struct Counter(u64);
+pub(super) struct Counter(u64);
 
 impl Machine for Counter {
     const NAME: &'static str = "counter";
@@ -45,7 +45,7 @@ async fn start_node(host: &sim::Machine) -> Result<StoreHandle<Counter>> {
 }
 
 /// Starts three voters, of which the first leads.
-async fn start(world: &World, hosts: &[sim::Machine]) -> Result<Vec<StoreHandle<Counter>>> {
+pub(super) async fn start(world: &World, hosts: &[sim::Machine]) -> Result<Vec<StoreHandle<Counter>>> {
     let stores = try_join_all(hosts[..3].iter().map(start_node)).await?;
     stores[0].take_leadership().await?;
     stores[0].apply(String::new()).await?;

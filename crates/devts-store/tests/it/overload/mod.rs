@@ -1,11 +1,12 @@
 //! A store that gets more calls than it can serve refuses only the excess, whatever their kind.
 
 mod cpu;
-mod disk_machine;
+pub(crate) mod disk_machine;
+mod fairness;
 mod map;
 mod memory;
 mod random;
-mod remote;
+pub(crate) mod remote;
 
 use crate::hosts::SECOND;
 use crate::load::{Outcome, offer};

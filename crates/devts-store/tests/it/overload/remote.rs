@@ -14,13 +14,17 @@ use devts::{Process, Result};
 use devts_store::{RemoteStore, status};
 use futures_util::future::{join, join_all, try_join_all};
 
-async fn connect(host: &Machine) -> Result<RemoteStore> {
+pub(crate) async fn connect(host: &Machine) -> Result<RemoteStore> {
     let process = Process::new("n1:4000,n2:4000,n3:4000").with_runtime(host.clone());
     RemoteStore::connect(&process, "raft-store/ledger").await
 }
 
-async fn add_costly(store: &RemoteStore) -> Outcome {
-    match store.apply("ledger", to_cbor(&Bytes::from(COSTLY)).unwrap().into()).await {
+pub(crate) async fn add_costly(store: &RemoteStore) -> Outcome {
+    outcome(store.apply("ledger", to_cbor(&Bytes::from(COSTLY)).unwrap().into()).await)
+}
+
+pub(super) fn outcome<T>(result: std::result::Result<T, RequestError>) -> Outcome {
+    match result {
         Ok(_) => Outcome::Served,
         Err(RequestError::Busy { .. }) => Outcome::Busy,
         Err(error) if RemoteStore::may_have_happened(&error) => Outcome::Unknown,
