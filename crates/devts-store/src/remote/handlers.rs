@@ -166,7 +166,7 @@ pub(crate) fn write(
     reply: Reply<ClientResponse>,
     cx: &mut Cx,
 ) -> Option<Position> {
-    if reply.is_awaited() || server.would_append(&write) {
+    if reply.is_awaited() || server.would_append(&write, cx.from()) {
         return server.propose(write, reply, cx);
     }
     // A node that stops while there is no leader sends its lease releases to all peers. It cannot retry them,

@@ -14,6 +14,7 @@ impl Server {
         self.common.lateness.on_tick(cx.now());
         if let Some(member) = self.phase.member_mut() {
             member.latency.observe(cx.now());
+            member.writers.tick();
             member.check_timer(&self.common, cx);
             member.review_health(&self.common, cx);
             member.abdicate_if_unfit(&self.common, cx);

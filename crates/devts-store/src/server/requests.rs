@@ -7,6 +7,7 @@ use crate::raft::message::{ClientResponse, Refusal};
 use crate::storage::map::{Namespace, Write};
 use crate::storage::record::Position;
 use crate::waiters::writers::Writer;
+use devts::NodeId;
 use devts::handlers::Reply;
 
 impl Member {
@@ -23,18 +24,19 @@ impl Member {
         self.is_journal_full().then_some(Refusal::StorageFull)
     }
 
-    fn refusal(&self, write: &Write) -> Option<Refusal> {
+    fn refusal(&self, write: &Write, sender: NodeId) -> Option<Refusal> {
+        let replicas = || self.known.members.nodes().count() + 1;
         let adds_data = write.value.is_some() && matches!(Namespace::of(&write.key), Namespace::Users);
         self.refusal_of_any_proposal()
             .or_else(|| (adds_data && self.volume.is_store_full()).then_some(Refusal::StorageFull))
-            .or_else(|| self.writers.refusal(write, self.replica.map()))
+            .or_else(|| self.writers.refusal(write, sender, replicas, self.replica.map()))
     }
 }
 
 impl Server {
     /// Returns whether [`Server::propose`] would append this write.
-    pub(crate) fn would_append(&self, write: &Write) -> bool {
-        self.phase.member().is_some_and(|member| member.refusal(write).is_none())
+    pub(crate) fn would_append(&self, write: &Write, sender: NodeId) -> bool {
+        self.phase.member().is_some_and(|member| member.refusal(write, sender).is_none())
     }
 
     /// Appends a write, and returns its position in the log unless it is refused. `reply` gets the refusal,
@@ -49,11 +51,11 @@ impl Server {
             reply.send(ClientResponse::Refused(Refusal::NotLeader));
             return None;
         };
-        if let Some(refusal) = member.refusal(&write) {
+        if let Some(refusal) = member.refusal(&write, cx.from()) {
             reply.send(ClientResponse::Refused(refusal));
             return None;
         }
-        let writer = Writer::new(&write, reply);
+        let writer = Writer::new(&write, cx.from(), reply);
         let at = member.replica.propose(write.into()).expect("only a leader admits proposals");
         member.writers.add(at, writer);
         self.advance(cx);

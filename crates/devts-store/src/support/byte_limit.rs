@@ -8,6 +8,8 @@ use std::time::Duration;
 const MAX: usize = 8 << 20;
 /// Below this size, a long latency has another cause, such as the distance or a slow command.
 const MIN: usize = 512 << 10;
+/// A longer timeout earns no more, because the calls of all nodes wait for the same disks. This is the default.
+const MAX_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ByteLimit(usize);
@@ -35,7 +37,7 @@ impl ByteLimit {
     /// Takes a call that has ended. One that was in time never lowers the limit, because it may have been
     /// alone.
     pub(crate) fn on_end(&mut self, flight: Flight, now: Duration) {
-        let aim = flight.timeout / 6; // a margin below that quarter
+        let aim = flight.timeout.min(MAX_TIMEOUT) / 6; // a margin below that quarter
         let latency = now.saturating_sub(flight.sent_at);
         let fitting = (flight.bytes as f64 * aim.div_duration_f64(latency)) as usize;
         let least = if latency > aim && flight.bytes > MIN { MIN } else { self.0 };

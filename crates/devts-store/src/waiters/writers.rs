@@ -4,14 +4,17 @@ use crate::raft::message::{ClientResponse, Refusal};
 use crate::raft::replica::{Applied, Effect};
 use crate::storage::map::{Map, Namespace, Write};
 use crate::storage::record::Position;
-use devts::Feed;
 use devts::handlers::Reply;
 use devts::toolkit::FeedSender;
+use devts::{Feed, NodeId};
+use devts_proto::sorted::SortedMap;
 use std::collections::{BTreeMap, VecDeque};
 
 pub(crate) const MAX_WRITES: usize = 1024;
 /// The limit for uncommitted writes in each namespace of the map, and for uncommitted commands. Commands are
 /// limited only by size, because they hold no request open.
+///
+/// Beyond the limit, a node can still have writes up to its equal share of it, which at most doubles the sum.
 const MAX_WAITING: Load = Load { writes: MAX_WRITES, bytes: 8 << 20 };
 /// The size limits for user entries and leases, including 32 bytes of overhead per entry. Together they must
 /// fit into one snapshot message of 16 MiB.
@@ -31,7 +34,7 @@ pub(crate) struct Writers {
     /// applies the entry.
     placed: BTreeMap<Position, FeedSender<ClientResponse>>,
     /// The uncommitted writes in each [`Namespace`] of the map.
-    write_loads: [Load; Namespace::COUNT],
+    write_loads: [WriteLoads; Namespace::COUNT],
     /// The batches of commands that this node has appended as the leader, each with its last position.
     batches: VecDeque<(Position, Load)>,
     command_load: Load,
@@ -66,24 +69,65 @@ impl Load {
     }
 }
 
+/// The uncommitted writes in one namespace.
+#[derive(Debug, Default)]
+struct WriteLoads {
+    total: Load,
+    by_sender: SortedMap<NodeId, Load>,
+}
+
+impl WriteLoads {
+    fn add(&mut self, writer: &Writer) {
+        self.total.add(writer.load);
+        self.by_sender.entry(writer.sender).or_default().add(writer.load);
+    }
+
+    fn subtract(&mut self, writer: &Writer) {
+        self.total.subtract(writer.load);
+        let of_sender = self.by_sender.get_mut(&writer.sender).expect("the write was added");
+        of_sender.subtract(writer.load);
+        if of_sender.writes == 0 {
+            self.by_sender.remove(&writer.sender);
+        }
+    }
+
+    fn has_capacity(&self, write: &Write, sender: NodeId, replicas: impl FnOnce() -> usize) -> bool {
+        let fits = |load: Load, shares: usize| {
+            load.writes < MAX_WAITING.writes / shares
+                && load.bytes + write.len() <= MAX_WAITING.bytes / shares
+        };
+        fits(self.total, 1) || fits(self.by_sender.get(&sender).copied().unwrap_or_default(), replicas())
+    }
+}
+
 /// An uncommitted write of this leader, and its caller.
 #[derive(Debug)]
 pub(crate) struct Writer {
     namespace: Namespace,
     load: Load,
-    reply: Reply<ClientResponse>,
+    /// The key, unless the write deletes it.
+    set_key: Option<String>,
+    sender: NodeId,
+    /// `None` once it is no longer awaited. The write stays in the Raft log, and so it still counts.
+    reply: Option<Reply<ClientResponse>>,
 }
 
 impl Writer {
-    pub(crate) fn new(write: &Write, reply: Reply<ClientResponse>) -> Writer {
-        Writer { namespace: Namespace::of(&write.key), load: Load { writes: 1, bytes: write.len() }, reply }
+    pub(crate) fn new(write: &Write, sender: NodeId, reply: Reply<ClientResponse>) -> Writer {
+        Writer {
+            namespace: Namespace::of(&write.key),
+            load: Load { writes: 1, bytes: write.len() },
+            set_key: write.value.is_some().then(|| write.key.clone()),
+            sender,
+            reply: Some(reply),
+        }
     }
 }
 
 #[derive(Debug)]
 enum Caller {
     /// A request that this node received as the leader.
-    Request(Reply<ClientResponse>),
+    Request(Option<Reply<ClientResponse>>),
     /// A local task, which is also waiting for the leader's response.
     Task(FeedSender<ClientResponse>),
 }
@@ -91,7 +135,8 @@ enum Caller {
 impl Caller {
     fn respond(self, response: ClientResponse) {
         match self {
-            Caller::Request(reply) => reply.send(response),
+            Caller::Request(Some(reply)) => reply.send(response),
+            Caller::Request(None) => {}
             Caller::Task(task) => _ = task.send(response),
         }
     }
@@ -105,26 +150,40 @@ impl Writers {
     }
 
     /// Returns the reason to refuse a write, if too many are in flight or the map would be too large.
-    pub(crate) fn refusal(&self, write: &Write, map: &Map) -> Option<Refusal> {
+    pub(crate) fn refusal(
+        &self,
+        write: &Write,
+        sender: NodeId,
+        replicas: impl FnOnce() -> usize,
+        map: &Map,
+    ) -> Option<Refusal> {
         let namespace = Namespace::of(&write.key);
-        let load = self.write_loads[namespace as usize];
+        let loads = &self.write_loads[namespace as usize];
         let limit = MAX_BYTES[namespace as usize];
-        if load.writes >= MAX_WAITING.writes || load.bytes + write.len() > MAX_WAITING.bytes {
+        if !loads.has_capacity(write, sender, replicas) {
             return Some(Refusal::Busy);
         }
         let new = write.value.as_ref().map_or(0, |_| write.len());
         let growth = new.saturating_sub(map.len_of(&write.key));
         let would_be = map.bytes_of(namespace) + growth;
-        match would_be + load.bytes {
+        match would_be + loads.total.bytes {
             most if growth == 0 || most <= limit => None,
             _ if would_be > limit => Some(Refusal::Full),
-            _ => Some(Refusal::Busy), // it may fit after all, if the pending writes replace existing entries
+            _ if would_be + self.pending_growth(namespace, map) <= limit => None,
+            _ => Some(Refusal::Busy), // it may fit after all, if pending writes fail or shrink the map
         }
+    }
+
+    /// Returns by how much the uncommitted writes can grow a namespace at most, whichever of them succeed.
+    fn pending_growth(&self, namespace: Namespace, map: &Map) -> usize {
+        let growth =
+            |writer: &Writer| Some(writer.load.bytes.saturating_sub(map.len_of(writer.set_key.as_ref()?)));
+        self.waiting.values().filter(|writer| writer.namespace == namespace).filter_map(growth).sum()
     }
 
     /// Registers a write that was appended at this position.
     pub(crate) fn add(&mut self, at: Position, writer: Writer) {
-        self.write_loads[writer.namespace as usize].add(writer.load);
+        self.write_loads[writer.namespace as usize].add(&writer);
         self.waiting.insert(at, writer);
     }
 
@@ -155,16 +214,26 @@ impl Writers {
 
     /// Registers a write that a local task is about to forward. The returned feed yields its outcome from the
     /// local log, even if the leader fails. The write is valid only in `term`.
-    ///
-    /// This also prunes the tasks that have stopped waiting. They would otherwise accumulate while the disk
-    /// is full and nothing is applied.
     pub(crate) fn sent(&mut self, id: u64, write: Write, term: u64) -> Feed<ClientResponse> {
-        self.sent.retain(|_, sent| sent.task.subscribers() > 0);
-        self.placed.retain(|_, task| task.subscribers() > 0);
+        self.prune_tasks();
         let task = FeedSender::new(1);
         let outcome = task.subscribe_unattached();
         self.sent.insert(id, Sent { task, unapplied: Some((write, term)) });
         outcome
+    }
+
+    /// Releases the callers that have stopped waiting. They would otherwise stay while nothing is applied, and
+    /// a request would keep its place among the open requests of its sender.
+    pub(crate) fn tick(&mut self) {
+        self.prune_tasks();
+        for writer in self.waiting.values_mut() {
+            writer.reply.take_if(|reply| !reply.is_awaited());
+        }
+    }
+
+    fn prune_tasks(&mut self) {
+        self.sent.retain(|_, sent| sent.task.subscribers() > 0);
+        self.placed.retain(|_, task| task.subscribers() > 0);
     }
 
     /// Gives up on a forwarded write whose position is still unknown. Its outcome cannot be determined.
@@ -185,9 +254,9 @@ impl Writers {
         if let Some((at, task)) = take_first(&mut self.placed, until) {
             return Some((at, Caller::Task(task)));
         }
-        let (at, Writer { namespace, load, reply }) = take_first(&mut self.waiting, until)?;
-        self.write_loads[namespace as usize].subtract(load);
-        Some((at, Caller::Request(reply)))
+        let (at, writer) = take_first(&mut self.waiting, until)?;
+        self.write_loads[writer.namespace as usize].subtract(&writer);
+        Some((at, Caller::Request(writer.reply)))
     }
 
     /// Responds to the caller of an applied entry.

@@ -10,14 +10,15 @@ use crate::support::stall::StallWatch;
 use bytes::Bytes;
 use devts::handlers::Reply;
 use devts::toolkit::unblock_disk;
-use devts::{Cluster, Error};
+use devts::{Cluster, Error, NodeId};
 use futures_channel::mpsc;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Each download pins a state. One more aborts the oldest, whose next request then fails.
+/// Each download pins a state. One more aborts another, whose next request then fails.
 const MAX_DOWNLOADS: usize = 4;
 /// The requests that may wait for a download. A client repeats its request after each outage.
 const MAX_REPEATS: usize = 4;
@@ -39,6 +40,7 @@ pub(crate) struct Downloads(VecDeque<OpenDownload>);
 #[derive(Debug)]
 struct OpenDownload {
     id: u64,
+    client: NodeId,
     task: mpsc::Sender<Request>,
     /// Clears after the last piece. The task stays for a while, in case that piece was lost.
     reading: Busy,
@@ -49,13 +51,13 @@ impl Downloads {
     pub(crate) fn start(&mut self, file: Preparation, reply: Reply<Piece>, cx: &mut Cx) {
         self.0.retain(|download| !download.task.is_closed());
         if self.0.len() == MAX_DOWNLOADS {
-            self.0.remove(self.0.iter().position(|download| !download.reading.is_set()).unwrap_or(0));
+            self.0.remove(self.position_to_abort(cx.from()));
         }
         let id = cx.random();
         let (sender, requests) = mpsc::channel(MAX_REPEATS);
         let mut reading = Busy::default();
         let token = reading.set();
-        self.0.push_back(OpenDownload { id, task: sender, reading });
+        self.0.push_back(OpenDownload { id, client: cx.from(), task: sender, reading });
         let mut task = Task {
             node: Cluster::clone(cx),
             id,
@@ -69,6 +71,14 @@ impl Downloads {
                 task.send(file, reply, token).await;
             }
         });
+    }
+
+    /// Chooses a download that has sent its last piece, or else the oldest of the client that would have the most.
+    fn position_to_abort(&self, new_client: NodeId) -> usize {
+        let clients = || self.0.iter().map(|download| download.client).chain([new_client]);
+        let count = |client| clients().filter(|other| *other == client).count();
+        let rank = |download: &OpenDownload| (download.reading.is_set(), Reverse(count(download.client)));
+        (0..self.0.len()).min_by_key(|position| rank(&self.0[*position])).expect("there are downloads")
     }
 
     /// Responds with a further piece.

@@ -57,6 +57,9 @@ pub struct CheckUpload {
     pub trial: Option<Trial>,
 }
 
+/// The sender of a request, and the reply for it.
+type Requester = (NodeId, Reply<()>);
+
 /// An upload in progress. A node keeps only the latest one.
 #[derive(Debug)]
 pub(super) struct OpenUpload {
@@ -69,7 +72,7 @@ pub(super) struct OpenUpload {
 
 impl Server {
     pub(crate) fn on_upload(&mut self, piece: Upload, reply: Reply<()>, cx: &mut Cx) {
-        self.when_upload_is_idle(cx.from(), cx, |server, cx, from| {
+        self.when_upload_is_idle((cx.from(), reply), cx, |server, cx, (from, reply)| {
             server.append_piece(piece, from, reply, cx)
         });
     }
@@ -80,7 +83,7 @@ impl Server {
         reply: Reply<()>,
         cx: &mut Cx,
     ) {
-        self.when_upload_is_idle(cx.from(), cx, move |server, cx, from| {
+        self.when_upload_is_idle((cx.from(), reply), cx, move |server, cx, (from, reply)| {
             let upload = server.common.replacement.upload.as_mut().filter(|upload| upload.from == from);
             let Some((id, (file, _))) = upload.and_then(|upload| Some((upload.id, upload.idle.take()?)))
             else {
@@ -93,12 +96,14 @@ impl Server {
     }
 
     /// A sender repeats a request after an outage, which can be before the first one has completed.
-    fn when_upload_is_idle(&mut self, from: NodeId, cx: &mut Cx, turn: impl Turn<NodeId>) {
+    fn when_upload_is_idle(&mut self, (from, reply): Requester, cx: &mut Cx, turn: impl Turn<Requester>) {
         let upload = self.common.replacement.upload.as_ref();
-        if upload.is_some_and(|upload| upload.from == from && upload.idle.is_none()) {
-            cx.then(cx.sleep(POLL), move |server, cx, ()| server.when_upload_is_idle(from, cx, turn));
-        } else {
-            turn(self, cx, from);
+        if upload.is_none_or(|upload| upload.from != from || upload.idle.is_some()) {
+            turn(self, cx, (from, reply));
+        } else if reply.is_awaited() {
+            cx.then(cx.sleep(POLL), move |server, cx, ()| {
+                server.when_upload_is_idle((from, reply), cx, turn)
+            });
         }
     }
 

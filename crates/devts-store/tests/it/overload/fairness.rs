@@ -3,13 +3,13 @@
 use super::cpu::compute;
 use super::{disk_machine, memory, outcome, remote};
 use crate::disk_machine::ledger::COSTLY;
-use crate::disk_machine::{Instance, add_costly, set_sync_time};
+use crate::disk_machine::{Instance, add_costly, hang_once, set_sync_time};
 use crate::hosts::{SECOND, with_hosts};
 use crate::load::{Outcome, offer};
 use devts::Result;
 use devts::sim::{Machine, World};
 use devts_store::RemoteStore;
-use futures_util::future::{Either, join, select};
+use futures_util::future::{Either, join, join_all, select};
 use futures_util::{StreamExt, stream};
 use std::pin::pin;
 use std::time::Duration;
@@ -155,12 +155,11 @@ async fn start_map(hosts: &[Machine], sync_millis: u64) -> Result<Vec<Instance>>
 #[ignore = "slow"]
 fn import_of_small_writes_at_the_leader_spares_the_other_replicas() {
     with_hosts(7, async |world, hosts| {
-        let nodes = start_map(hosts, 100).await?;
+        let nodes = start_map(hosts, 200).await?;
         let patient = nodes[0].store.within(PATIENT);
-        // A write that is dropped frees its place at its own node, but not at the leader.
-        let impatient = async || patient.node().with_timeout(SECOND / 2, patient.put("key", "")).await;
+        let culprit = import(1500, async || patient.put("key", "").await);
         let call = async |_| outcome(nodes[2].store.put("other", "").await);
-        assert_is_spared(world, import(1500, impatient), call).await;
+        assert_is_spared(world, culprit, call).await;
         Ok(())
     });
 }
@@ -234,6 +233,25 @@ fn import_that_fills_the_backlog_of_a_disk_machine_spares_the_other_replicas() {
         };
         let call = async |_| outcome(nodes[2].store.apply("small".into()).await);
         assert_is_spared(world, join(importer(0), importer(1)), call).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn downloads_of_one_node_do_not_abort_that_of_another() {
+    with_hosts(12, async |world, hosts| {
+        let nodes = Instance::start_all(&hosts[..3]).await?;
+        nodes[0].store.apply("tea".into()).await?;
+        nodes[0].before("snapshot", hang_once(&hosts[0], 5));
+        let [culprit, bystander] =
+            [1, 2].map(|index| RemoteStore::new(nodes[index].store.node(), nodes[0].store.node().id()));
+        let downloads = async {
+            world.sleep(SECOND / 2).await;
+            join_all((0..8).map(|_| culprit.backup())).await
+        };
+        let (backup, others) = join(bystander.backup(), downloads).await;
+        assert!(others.iter().any(|backup| backup.is_err()), "the limit was not reached");
+        backup?;
         Ok(())
     });
 }
