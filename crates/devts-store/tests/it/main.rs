@@ -15,6 +15,7 @@ mod copies;
 mod data_loss;
 mod disk_machine;
 mod disks;
+mod dropped_calls;
 mod elections;
 mod embedding;
 mod failed_listing;
@@ -51,6 +52,7 @@ mod startup;
 mod status;
 mod timers;
 mod traffic;
+mod waiters;
 mod zeroed_logs;
 mod zones;
 
