@@ -6,6 +6,7 @@ use super::everywhere::Replication;
 use super::map::Write;
 use super::node::Kv;
 use super::operation::{Operation, WriteOptions};
+use super::remote_writes::RemoteWrite;
 use crate::limits::WriteError;
 use devts::Context;
 use devts::errors::EmitError;
@@ -14,7 +15,7 @@ use devts::handlers::Deferred;
 impl Kv {
     /// Performs a write. For a delete or a touch, returns whether the key had a value. For a conditional
     /// write, returns whether it was applied. Also returns the replication, if the caller waits for it.
-    pub(super) fn execute(
+    fn execute(
         &mut self,
         operation: &Operation,
         options: WriteOptions,
@@ -53,44 +54,74 @@ impl Kv {
         }
     }
 
-    /// Performs the write of a remote client, after those that are already queued.
+    /// Performs the write of a local task, and then a round of the queued writes. Local tasks could otherwise
+    /// take all capacity that becomes free.
+    pub(super) fn execute_local(
+        &mut self,
+        operation: &Operation,
+        options: WriteOptions,
+        cx: &mut Context<Kv>,
+    ) -> Result<(bool, Option<Replication>), KvError> {
+        let output = self.execute(operation, options, cx)?;
+        self.execute_round(cx);
+        Ok(output)
+    }
+
+    /// Performs the write of a remote client, after those that it has already queued.
     pub(super) fn execute_remote(&mut self, operation: Operation, cx: &mut Context<Self>) -> Deferred<bool> {
         let (reply, deferred) = cx.defer();
-        self.drop_abandoned_writes();
-        self.remote_writes.push_back((operation, reply));
-        self.execute_queued(cx);
+        let write = RemoteWrite { client: cx.from(), operation, reply };
+        let waiting = if self.remote_writes.clients() == 0 { self.try_write(write, cx) } else { Some(write) };
+        if let Some(write) = waiting {
+            self.remote_writes.push(write);
+            self.execute_queued(cx);
+        }
         deferred
     }
 
-    /// Drops the queued writes whose caller has timed out. The caller may have written the key again, even
-    /// through another node, and applying the stale write now would undo that.
-    fn drop_abandoned_writes(&mut self) {
-        self.remote_writes.retain(|(_, reply)| reply.is_awaited());
+    /// Performs a write and replies. Hands the write back if the outgoing buffer is full.
+    fn try_write(&mut self, write: RemoteWrite, cx: &mut Context<Self>) -> Option<RemoteWrite> {
+        match write.reply.in_span(|| self.execute(&write.operation, WriteOptions::default(), cx)) {
+            Err(KvError::Emit(EmitError::Full(_))) => return Some(write),
+            Ok((had_value, _)) => write.reply.send(had_value),
+            Err(error) => write.reply.fail(error),
+        }
+        None
     }
 
-    /// Performs the queued remote writes in arrival order, until the outgoing buffer is full.
-    fn execute_queued(&mut self, cx: &mut Context<Self>) {
-        while let Some((operation, reply)) = self.remote_writes.pop_front() {
-            match reply.in_span(|| self.execute(&operation, WriteOptions::default(), cx)) {
-                Err(KvError::Emit(EmitError::Full(_))) => {
-                    self.remote_writes.push_front((operation, reply));
-                    return self.await_capacity(cx);
-                }
-                Ok((had_value, _)) => reply.send(had_value),
-                Err(error) => reply.fail(error),
+    /// Performs one queued write of each client. Returns `false` if the outgoing buffer is full.
+    fn execute_round(&mut self, cx: &mut Context<Self>) -> bool {
+        for _ in 0..self.remote_writes.clients() {
+            // A caller that has given up may have written the key again, even through another node, and
+            // applying the stale write now would undo that.
+            let Some(write) = self.remote_writes.pop().filter(|write| write.reply.is_awaited()) else {
+                continue;
+            };
+            if let Some(write) = self.try_write(write, cx) {
+                self.remote_writes.put_back(write);
+                return false;
             }
         }
+        true
     }
 
-    fn await_capacity(&mut self, cx: &mut Context<Self>) {
-        if !std::mem::replace(&mut self.awaits_capacity, true) {
-            // Outside of a turn, `emit` waits for capacity.
-            let node = cx.handle();
-            cx.then(async move { node.emit(Written::default()).await }, |kv, cx, _| {
-                kv.awaits_capacity = false;
-                kv.drop_abandoned_writes();
-                kv.execute_queued(cx);
-            });
+    /// Performs a round, and schedules the next. Each round has a turn of its own, so that the writes of
+    /// local tasks get in between.
+    fn execute_queued(&mut self, cx: &mut Context<Self>) {
+        let has_capacity = self.execute_round(cx);
+        if self.remote_writes.clients() == 0 || std::mem::replace(&mut self.is_round_scheduled, true) {
+            return;
         }
+        let node = cx.handle();
+        let capacity = async move {
+            if !has_capacity {
+                // Outside of a turn, `emit` waits for capacity.
+                _ = node.emit(Written::default()).await;
+            }
+        };
+        cx.then(capacity, |kv, cx, ()| {
+            kv.is_round_scheduled = false;
+            kv.execute_queued(cx);
+        });
     }
 }

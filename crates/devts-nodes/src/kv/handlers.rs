@@ -152,6 +152,7 @@ impl Kv {
     }
 
     fn tick(&mut self, cx: &mut Context<Self>) {
+        self.remote_writes.drop_abandoned();
         self.index_quotas(cx);
         self.check_estimates(cx);
         self.expire_entries(cx);

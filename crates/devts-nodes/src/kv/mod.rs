@@ -12,6 +12,7 @@
 //! | [`map`], [`snapshot`] | the CRDT as plain data, its policies by prefix, and what a node passes on with it |
 //! | [`name`], [`event`], [`operation`], [`error`], [`notice`], [`config`], [`digest`] | the inputs and outputs of a node |
 //! | [`remote`], [`confirm`], [`everywhere`] | requests to other nodes: from clients, and to confirm writes |
+//! | [`remote_writes`] | the writes of clients that wait for capacity |
 //! | [`staging`], [`node`], [`commit`] | the state of a node, its puts and deletes, and emitting writes |
 //! | [`conditional`], [`revocation`], [`ttl`], [`execute`] | the other writes, expiry, and running an operation |
 //! | [`eviction`], [`absence`], [`retention`] | the bounds on keys and on tombstones |
@@ -42,6 +43,7 @@ pub(crate) mod notice;
 mod operation;
 pub(crate) mod order;
 pub(crate) mod remote;
+mod remote_writes;
 mod retention;
 mod revocation;
 pub(crate) mod snapshot;

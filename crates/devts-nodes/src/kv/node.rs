@@ -7,17 +7,16 @@ use super::error::KvError;
 use super::map::deadlines::DeadlineSource;
 use super::map::{Change, KvMap, Write};
 use super::notice::{Notice, Notifier};
-use super::operation::Operation;
+use super::remote_writes::RemoteWrites;
 use super::snapshot::Countdowns;
 use super::staging::Staging;
 use super::version::Version;
 use crate::limits::{KEY_MAX, WriteError};
 use bytes::Bytes;
-use devts::handlers::Reply;
 use devts::toolkit::SharedState;
 use devts::{Context, Feed};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
@@ -145,11 +144,9 @@ pub struct Kv {
     /// This process's boot number, known once it has joined.
     pub(super) boot: u64,
     pub(super) digests: Publications<KvInfo>,
-    /// Remote writes that wait for capacity in the outgoing buffer, in arrival order.
-    /// `Config::engine.requests` bounds their number per client.
-    pub(super) remote_writes: VecDeque<(Operation, Reply<bool>)>,
-    /// Whether a task is already waiting for capacity on behalf of `remote_writes`.
-    pub(super) awaits_capacity: bool,
+    pub(super) remote_writes: RemoteWrites,
+    /// Whether a later turn continues with `remote_writes`.
+    pub(super) is_round_scheduled: bool,
 }
 
 /// The expiry state of a `Kv`.
@@ -195,8 +192,8 @@ impl Kv {
             retention: RetentionState::default(),
             boot: 0,
             digests: Publications::new(),
-            remote_writes: VecDeque::new(),
-            awaits_capacity: false,
+            remote_writes: RemoteWrites::default(),
+            is_round_scheduled: false,
         }
     }
 

@@ -154,7 +154,7 @@ async fn write(
 ) -> Result<bool, KvError> {
     loop {
         let operation = operation.clone();
-        match node.with(move |kv, cx| kv.execute(&operation, options, cx)).await? {
+        match node.with(move |kv, cx| kv.execute_local(&operation, options, cx)).await? {
             Ok((had_value, None)) => return Ok(had_value),
             Ok((had_value, Some(replication))) => {
                 let unconfirmed = replication.wait(node).await;

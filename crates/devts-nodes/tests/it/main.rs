@@ -16,6 +16,7 @@ mod backup_outages;
 mod backup_states;
 mod backups;
 mod cluster;
+mod competing_writers;
 mod countdowns;
 mod crash_expiry;
 mod deployment;
