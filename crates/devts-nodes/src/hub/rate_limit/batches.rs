@@ -10,10 +10,12 @@ use devts::{Cluster, NodeId};
 use devts_store::internal::sync::lock;
 use futures_channel::{mpsc, oneshot};
 use futures_util::StreamExt;
-use futures_util::future::select;
+use futures_util::future::{Either, select};
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
+use std::task::Poll;
 use std::time::Duration;
 
 /// The most that sharing adds to a check, however far away or slow its owner is.
@@ -121,19 +123,30 @@ impl Flight {
         members.close();
         let members: Vec<Member> = members.collect().await;
         let waiting = members.into_iter().filter(|member| !member.caller.is_canceled());
-        let (operations, callers): (Vec<_>, Vec<_>) =
+        let (operations, mut callers): (Vec<_>, Vec<_>) =
             waiting.map(|member| (member.operation, member.caller)).unzip();
         if operations.is_empty() {
             return;
         }
         let remaining = timeout.saturating_sub(cluster.now().saturating_sub(opened));
-        let verdicts = cluster.request(owner, Batch(operations)).timeout(remaining).await;
+        let request = cluster.request(owner, Batch(operations)).timeout(remaining);
+        // The request is cancelled with its last caller, so that it does not keep its slot at the owner.
+        let Either::Left((verdicts, _)) = select(pin!(request), all_cancelled(&mut callers)).await else {
+            return;
+        };
         drop(self);
         for (position, caller) in callers.into_iter().enumerate() {
             let verdict = verdicts.as_ref().map(|verdicts| verdicts.get(position).copied().flatten());
             _ = caller.send(verdict.map_err(RequestError::clone));
         }
     }
+}
+
+fn all_cancelled(callers: &mut [oneshot::Sender<Response>]) -> impl Future<Output = ()> + Unpin {
+    poll_fn(move |cx| match callers.iter_mut().all(|caller| caller.poll_canceled(cx).is_ready()) {
+        true => Poll::Ready(()),
+        false => Poll::Pending,
+    })
 }
 
 impl Drop for Flight {

@@ -27,6 +27,7 @@ impl RateLimits {
     }
 
     pub(crate) fn tick(&mut self, cx: &Context<impl Host>) {
+        self.waiting.drop_abandoned();
         self.advance(cx);
         self.buckets.tick(cx);
         let text = "checks that this node decided without waiting for the end of a hand-over";

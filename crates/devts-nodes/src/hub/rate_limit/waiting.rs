@@ -62,6 +62,12 @@ impl Waiting {
         self.remove(self.deadlines.first().filter(|(deadline, _)| *deadline <= now)?.1)
     }
 
+    /// Drops the operations whose callers no longer wait, which frees their request slots.
+    pub(super) fn drop_abandoned(&mut self) {
+        self.queue.retain(|_, pending| pending.reply.is_awaited());
+        self.deadlines.retain(|(_, ticket)| self.queue.contains_key(ticket));
+    }
+
     pub(super) fn take_all(&mut self) -> Vec<Pending> {
         self.deadlines.clear();
         std::mem::take(&mut self.queue).into_values().collect()

@@ -7,7 +7,7 @@ use devts::{Bytes, Result};
 use devts_nodes::HubError;
 use devts_nodes::presence::{PresenceEvent, Tracked};
 use futures_util::FutureExt;
-use futures_util::future::{Either, join_all, select, try_join_all};
+use futures_util::future::{Either, join, join_all, select, try_join_all};
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
@@ -273,6 +273,49 @@ fn check_behind_a_request_in_flight_keeps_its_round_trip_and_its_timeout() {
         for (decision, millis) in join_all([0, 1, 2, 200].map(check_after)).await {
             assert!(matches!(decision, Err(HubError::Unavailable(_))) && (295..305).contains(&millis));
         }
+        Ok(())
+    });
+}
+
+#[test]
+fn cancelled_checks_that_wait_for_a_busy_owner_use_no_permit() {
+    scenario(async |s| {
+        let keys: Vec<String> = keys_of(&s, 1).take(3).collect();
+        let limiter = s.hub(0).rate_limiter("api", 1, MINUTE);
+        let check_all = || try_join_all(keys.iter().map(|key| limiter.check(key)));
+        let owner = s.hub(1);
+        let busy = owner.node().call(|_, cx| Box::pin(cx.sleep(SECOND / 2)));
+        let (busy, cancelled) = join(busy, s.hub(0).node().with_timeout(SECOND / 10, check_all())).await;
+        assert!(busy.is_ok() && cancelled.is_err());
+        assert_eq!(check_all().await?.iter().filter(|decision| decision.is_allowed()).count(), 3);
+        Ok(())
+    });
+}
+
+#[test]
+fn cancelled_check_does_not_keep_waiting_for_a_hand_over() {
+    scenario(async |s| {
+        let key = keys_of(&s, 0).next().unwrap();
+        let limiter = s.hub(0).rate_limiter("api", 1, MINUTE).timeout(MINUTE);
+        // The hand-over cannot complete until hub 2 is declared failed.
+        s.apply(Fault::pause(MachineId(2), MINUTE));
+        _ = s.hub(0).node().with_timeout(SECOND / 10, s.hub(1).node().stop()).await;
+        assert!(s.hub(0).node().with_timeout(SECOND / 10, limiter.check(&key)).await.is_err());
+        assert!(limiter.check(&key).await?.is_allowed());
+        Ok(())
+    });
+}
+
+#[test]
+fn cancelled_track_leaves_no_entry() {
+    scenario(async |s| {
+        let room = s.hub(0).presence("room");
+        let mut track = Box::pin(room.track("ada", &()));
+        assert!((&mut track).now_or_never().is_none());
+        assert_eq!(s.gauge(1, "devts_hub_presence_entries").await, 1);
+        drop(track);
+        s.sleep(SECOND).await;
+        assert_eq!(s.gauge(1, "devts_hub_presence_entries").await, 0);
         Ok(())
     });
 }
