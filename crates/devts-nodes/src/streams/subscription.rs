@@ -6,6 +6,7 @@ use super::handle::Streams;
 use super::mirror::{Reader, Step};
 use devts::__private::Setting;
 use devts::toolkit::warn_throttled;
+use devts_store::internal::attempt::first;
 use futures_channel::oneshot;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream, StreamExt};
@@ -127,11 +128,16 @@ async fn next_alarm(streams: Streams, cursor: Cursor) -> Alarm {
 }
 
 /// Reads the present position in a spawned task, so that the read completes even if the subscriber stops
-/// polling. If the read fails, the sender is dropped.
+/// polling. Dropping the receiver cancels the read. If the read fails, the sender is dropped.
 fn read_present(streams: Streams) -> oneshot::Receiver<Cursor> {
-    let (sender, receiver) = oneshot::channel();
+    let (mut sender, receiver) = oneshot::channel();
     let node = streams.store().node().clone();
-    node.spawn(async move { _ = streams.cursor().await.map(|present| sender.send(present)) });
+    node.spawn(async move {
+        let read = streams.cursor().map(Result::ok);
+        if let Some(present) = first(read, sender.cancellation().map(|()| None)).await {
+            _ = sender.send(present);
+        }
+    });
     receiver
 }
 
