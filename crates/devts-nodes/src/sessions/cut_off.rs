@@ -6,12 +6,13 @@
 
 use super::keys::{HASHED_PREFIX, Keys, has_checksum};
 use super::lookup::{Lookup, look_up};
+use super::pauses::has_just_resumed;
 use crate::kv::error::KvError;
 use crate::kv::handle::KvHandle;
 use devts::Cluster;
 use devts::remote::NodeState;
 use devts::toolkit::extension;
-use devts::why::Cause;
+use devts::why::{Cause, Why};
 use devts_store::internal::sync::lock;
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -74,21 +75,45 @@ async fn expired_keys(kv: &KvHandle) -> Result<BTreeSet<String>, KvError> {
 
 /// Returns whether at least half of the replicas have recently stopped responding.
 pub(super) async fn is_cut_off(node: &Cluster) -> bool {
-    // The queries fail only if the node is stopping.
-    let Ok(known) = node.nodes_of(node.id()).await else { return false };
-    let mut reachable = 0;
-    let mut silent = 0;
+    count_replicas(node).await.is_some_and(|replicas| replicas.silent >= replicas.reachable)
+}
+
+/// Returns whether another replica may have completed a write that this node does not have.
+pub(super) async fn may_be_missing_writes(node: &Cluster) -> bool {
+    let hides_writes = |replicas: Replicas| {
+        let is_replaced = replicas.reachable >= node.expected();
+        replicas.silent > 0 || (replicas.long_silent > 0 && !is_replaced)
+    };
+    // A node that reconnects goes from cut off to behind, so this order sees one of the two.
+    has_just_resumed(node) || count_replicas(node).await.is_some_and(hides_writes) || node.is_catching_up()
+}
+
+/// The replicas that may be serving requests, including this node.
+#[derive(Default)]
+struct Replicas {
+    reachable: usize,
+    /// Those that have stopped responding within the [`PARTITION_TIMEOUT`].
+    silent: usize,
+    /// Those that have stopped responding earlier.
+    long_silent: usize,
+}
+
+/// Returns `None` if the node is stopping.
+async fn count_replicas(node: &Cluster) -> Option<Replicas> {
+    let known = node.nodes_of(node.id()).await.ok()?;
+    // A process that has exited creates no sessions.
+    let has_exited = |why: Why| why.cause == Some(Cause::Closed);
+    let mut replicas = Replicas::default();
     for replica in known.iter().filter(|known| known.kind == node.kind()) {
-        match (replica.state, replica.gone_for) {
-            (NodeState::Member, _) => reachable += 1,
-            (NodeState::Suspected, _) => silent += 1,
-            (NodeState::Down, Some(seconds)) if seconds < PARTITION_TIMEOUT.as_secs_f64() => {
-                // A process that has exited creates no sessions.
-                let has_exited = node.why(replica.id).await.is_ok_and(|why| why.cause == Some(Cause::Closed));
-                silent += usize::from(!has_exited);
-            }
+        let is_recent = replica.gone_for.is_some_and(|seconds| seconds < PARTITION_TIMEOUT.as_secs_f64());
+        match replica.state {
+            NodeState::Member => replicas.reachable += 1,
+            NodeState::Suspected => replicas.silent += 1,
+            NodeState::Down if node.why(replica.id).await.is_ok_and(has_exited) => {}
+            NodeState::Down if is_recent => replicas.silent += 1,
+            NodeState::Down => replicas.long_silent += 1,
             _ => {}
         }
     }
-    silent >= reachable
+    Some(replicas)
 }

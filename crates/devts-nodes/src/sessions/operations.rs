@@ -1,7 +1,7 @@
 //! Maps the four operations of `tower-sessions` to the writes of a `Kv`.
 
-use super::admission::{admit, once_admitted, refuse};
-use super::cut_off::{is_cut_off, may_exist_elsewhere};
+use super::admission::{Slot, admit, once_admitted, refuse};
+use super::cut_off::{is_cut_off, may_be_missing_writes, may_exist_elsewhere};
 use super::data::{BASELINE_KEY, Baseline, Data, EMPTY, StoredSession};
 use super::expiry::{date_after, ttl_until};
 use super::keys::{Keys, has_checksum, with_checksum};
@@ -14,7 +14,6 @@ use crate::kv::error::KvError;
 use crate::session_policy::running::flush_policy;
 use async_trait::async_trait;
 use devts::toolkit::warn_throttled;
-use devts_store::internal::gate::Ticket;
 use std::sync::Arc;
 use std::time::Duration;
 use tower_sessions_core::session::{Id, Record};
@@ -60,7 +59,7 @@ impl tower_sessions_core::SessionStore for SessionStore {
             self.baseline(&Keys::of(&record.id), EMPTY, Vec::new()).add_to(record);
             return Ok(());
         }
-        once_admitted(self.kv.node(), self.create_with_data(record, new, previous, ttl)).await
+        once_admitted(&self.kv, self.create_with_data(record, new, previous, ttl)).await
     }
 
     async fn save(&self, record: &Record) -> Result<()> {
@@ -272,18 +271,23 @@ impl SessionStore {
         mut current: LiveSession,
         ttl: Duration,
     ) -> Result<bool> {
-        let node = self.kv.node();
-        let ticket = admit(node).await;
-        if ticket.is_none() && !StoredSession::from_record(record, baseline).may_log_out(&current.stored) {
-            return Err(refuse(node));
+        let slot = admit(&self.kv).await;
+        if slot.is_none() && !StoredSession::from_record(record, baseline).may_log_out(&current.stored) {
+            return Err(refuse(self.kv.node()));
         }
-        // The change must not overwrite a logout that has arrived during the wait.
-        if ticket.as_ref().is_none_or(Ticket::has_waited) {
-            let Some(latest) = self.read(&Arc::new(Keys::of(&record.id))).await? else { return Ok(false) };
-            current = latest;
-        }
-        let is_saved = self.save_change(record, baseline, &current, ttl).await;
-        ticket.into_iter().for_each(|ticket| ticket.served(node.now()));
+        let has_waited = slot.as_ref().is_none_or(Slot::has_waited);
+        let save = async {
+            // The change must not overwrite a logout that has arrived during the wait.
+            if has_waited {
+                let Some(latest) = self.read(&Arc::new(Keys::of(&record.id))).await? else {
+                    return Ok(false);
+                };
+                current = latest;
+            }
+            self.save_change(record, baseline, &current, ttl).await
+        };
+        let is_saved = save.await;
+        slot.into_iter().for_each(Slot::complete);
         is_saved
     }
 
@@ -327,7 +331,7 @@ impl SessionStore {
         if new.data().is_empty() || new.matches_baseline(baseline) {
             return Ok(true);
         }
-        once_admitted(self.kv.node(), self.insert_if_issued(record, new, baseline, ttl)).await
+        once_admitted(&self.kv, self.insert_if_issued(record, new, baseline, ttl)).await
     }
 
     async fn insert_if_issued(
@@ -374,7 +378,9 @@ impl SessionStore {
         let may_exist = has_checksum(id)
             || self.shared.expects_old_ids(self.kv.node())
             || is_signed(&self.kv, *id).await?;
-        if !may_exist {
+        // A node that has all secrets knows that the id was never issued, like the random one that `cycle_id`
+        // deletes in a request without a session.
+        if !may_exist && may_be_missing_writes(self.kv.node()).await {
             report_ignored_logout(self.kv.node());
         }
         Ok(may_exist.then_some(keys.hashed).into_iter().collect())

@@ -41,14 +41,14 @@ pub(super) async fn is_signed(kv: &KvHandle, id: Id) -> Result<bool, KvError> {
     Ok(secrets(kv).await?.iter().any(|(_, secret)| with_signature(id, secret) == id))
 }
 
-/// Reports the logout of an unknown id that no known secret has signed. Such an id looks the same whether it
-/// is made up or its secret has not arrived, so both are reported.
+/// Reports the logout of an unknown id that no known secret has signed, while a secret may be missing. Such
+/// an id looks the same whether it is random or its secret has not arrived, so both are reported.
 pub(super) fn report_ignored_logout(node: &Cluster) {
     let counted = "logouts of ids that this node could not recognize";
     node.increment_counter("devts_sessions_logouts_ignored_total", counted, 1);
-    let text = "ignored a logout, because this instance has neither the session nor a secret that has signed its \
-                id. That is harmless if the cookie is old or made up. If this instance is cut off or catching \
-                up, the session may still be valid on the others";
+    let text = "ignored a logout of an unknown session id, while this instance is catching up or cannot reach \
+                another one. If that instance has issued the id, the session is still valid. This is harmless if \
+                the cookie is old or made up, or if a login without a session has called `cycle_id`";
     warn_throttled(node, "devts::sessions", "ignored logout", text);
 }
 

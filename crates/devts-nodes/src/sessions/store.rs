@@ -106,8 +106,8 @@ use tower_sessions_core::session_store::{Error, Result};
 ///
 /// - A `delete` on an instance that has not received the session is a [revocation](KvHandle::revoke) of an
 ///   unknown key. If the session started empty and the instance does not have the secret of its signature
-///   either, the id looks made up. The `delete` then has no effect, which is logged and counted in
-///   `devts_sessions_logouts_ignored_total`.
+///   either, the id looks made up. The `delete` then has no effect. While an instance is catching up or
+///   cannot reach another one, it logs such ids, and counts them in `devts_sessions_logouts_ignored_total`.
 /// - An instance needs a few seconds to notice that it is cut off. It does not notice a partition that closes
 ///   or refuses its connections, because that normally means that the other processes have exited.
 /// - A logout is lost if every instance that has received it loses its state. Without a data directory, that
@@ -138,7 +138,8 @@ use tower_sessions_core::session_store::{Error, Result};
 ///
 /// # Cancel safety
 ///
-/// A cancelled write is either applied and replicated as usual, or not applied at all.
+/// A cancelled write is either applied and replicated as usual, or not applied at all. One that has started
+/// counts towards the load of the sessions until the other instances have confirmed it.
 #[derive(Clone)]
 pub struct SessionStore {
     pub(super) kv: KvHandle,
@@ -241,8 +242,8 @@ impl SessionStore {
     /// `Session::insert`, or a JSON pointer such as `/account/id` or [`SessionStore::AXUM_LOGIN_USER`]. A
     /// session matches if the value there equals `user`, or is a struct whose field `id` does. A number
     /// equals the string of its digits. A warning is logged if the sessions suggest a mistake, for example if
-    /// no session matches but one has the id in another field. There is no warning if `user` is a number that a
-    /// struct has in another field than its `id`, because equal numbers are often a coincidence.
+    /// no session matches but one has the id in another field. There is no warning if `user` is a number that
+    /// a struct has in another field than its `id`, because equal numbers are often a coincidence.
     ///
     /// The call wins over concurrent saves and over a concurrent `cycle_id`. An instance that is cut off ends
     /// the user's sessions once it reconnects, including those that it has created in the meantime. The call

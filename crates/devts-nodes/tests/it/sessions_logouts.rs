@@ -4,6 +4,7 @@ use crate::kv_nodes::{AHEAD, BEHIND, EXACT, MINUTE, SECOND, Three};
 use crate::logs;
 use crate::session_requests::{TTL, sliding};
 use devts::Result;
+use devts::sim::{Fault, MachineId};
 use devts_nodes::Entry;
 use devts_nodes::sessions::SessionStore;
 use std::sync::Arc;
@@ -181,6 +182,33 @@ fn logout_of_an_id_whose_secret_is_unknown_is_counted_and_logged() {
             assert_eq!(three.counter(node, "devts_sessions_logouts_ignored_total").await?, ignored);
         }
         assert_eq!(logs::count("ignored a logout"), 1);
+
+        three.world.sleep(11 * MINUTE).await;
+        Session::new(session.id(), Arc::new(three.store(EXACT)), sliding(TTL)).flush().await?;
+        assert_eq!(three.counter(EXACT, "devts_sessions_logouts_ignored_total").await?, 2);
+        Ok(())
+    });
+}
+
+/// `cycle_id` deletes a random id if its request has no session.
+#[test]
+fn login_without_a_cookie_is_not_reported_as_an_ignored_logout() {
+    Three::run(async |three| {
+        logs::capture();
+        let log_in = async || -> Result {
+            let login = Session::new(None, Arc::new(three.store(EXACT)), sliding(TTL));
+            login.cycle_id().await?;
+            login.insert("user", "Ada").await?;
+            Ok(login.save().await?)
+        };
+        log_in().await?;
+        three.kv(AHEAD).node().stop().await?;
+        log_in().await?;
+        three.cluster.apply(&Fault::kill(MachineId(BEHIND)))?;
+        three.world.sleep(10 * SECOND).await;
+        log_in().await?;
+        assert_eq!(three.counter(EXACT, "devts_sessions_logouts_ignored_total").await?, 0);
+        assert_eq!(logs::count("ignored a logout"), 0);
         Ok(())
     });
 }
