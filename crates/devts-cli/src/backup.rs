@@ -97,6 +97,11 @@ impl Backup {
                 ))
             }
             BackupError::File { why } => self.cannot_write(why),
+            BackupError::Down { .. } => Failure::not_found(format!(
+                "cannot take a backup: {error} with `--via KIND`. If you have removed that kind from the program, \
+                 backups omit it once its instances have restarted at their previous addresses, or by default 24 h \
+                 after its nodes were killed"
+            )),
             _ => explain(error).context("cannot take a backup"),
         }
     }
