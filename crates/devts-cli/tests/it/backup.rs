@@ -1,6 +1,7 @@
 //! Tests how `devts backup` writes its output file, its exit code, and how a backup passes through pipes.
 
 use crate::cluster::{Member, Quiet, command, failure, text};
+use crate::common::counter::Counter;
 use crate::stores::store_node;
 use devts_harness::Child;
 use devts_nodes::backup::Backup;
@@ -72,22 +73,6 @@ fn backup_is_piped_into_a_restore_with_or_without_a_temporary_directory() {
     old.kill();
     new.kill();
     fs::remove_dir_all(root).unwrap();
-}
-
-/// A node with a state.
-struct Counter(u64);
-
-#[devts::node("counter")]
-impl devts::Node for Counter {
-    #[snapshot]
-    fn snapshot(&self) -> u64 {
-        self.0
-    }
-
-    #[restore]
-    fn restore(&mut self, count: u64) {
-        self.0 = count;
-    }
 }
 
 #[test]

@@ -97,7 +97,8 @@ impl<'a> Replacement<'a> {
     /// Fails unless all nodes can read their upload. During an upgrade only some may, and a replacement that
     /// stopped half-way would leave neither store with a quorum.
     ///
-    /// `testers` has the instances that have tried the backups of other stores, and gets the one for this store.
+    /// `testers` has the instances that have tried the backups of other stores, and gets the one for this
+    /// store.
     pub(super) async fn check(&self, testers: &mut Vec<SocketAddr>) -> Result<(), BackupError> {
         // The upload may have taken long.
         let surveys = try_join_all(ids(&self.targets).into_iter().map(|node| self.survey(node))).await?;

@@ -78,8 +78,8 @@ impl fmt::Display for Restored {
     }
 }
 
-/// The selected parts of a backup, in the order in which they are restored. An instance becomes ready with its
-/// store, and should have the states and the sessions by then.
+/// The selected parts of a backup, in the order in which they are restored. An instance becomes ready with
+/// its store, and should have the states and the sessions by then.
 #[derive(Default)]
 struct Parts<'a> {
     states: Vec<StateRestore>,
@@ -132,12 +132,12 @@ impl Backups {
     /// # Errors
     ///
     /// All parts are checked before the first one is changed. So the call changes nothing if nodes that the
-    /// backup needs are not running or cannot read it, if a map would exceed its limits, or if a volume has no
-    /// space for the copies of the stores.
+    /// backup needs are not running or cannot read it, if a map would exceed its limits, or if a volume has
+    /// no space for the copies of the stores.
     ///
-    /// A call that fails or is dropped after these checks logs `the restore is incomplete` with the parts that
-    /// are left, and passes that line to [`on_progress`](Backups::on_progress). Fix the cause, and repeat the
-    /// call.
+    /// A call that fails or is dropped after these checks logs `the restore is incomplete` with the parts
+    /// that are left, and passes that line to [`on_progress`](Backups::on_progress). Fix the cause, and
+    /// repeat the call.
     pub async fn replace(&self, backup: &Backup) -> Result<Restored, BackupError> {
         self.restore_all(backup, true).await
     }
@@ -159,6 +159,10 @@ impl Backups {
                 // The uploads and the trials can take hours, in which nodes stop or receive data.
                 let check = self.check_cluster(&mut states, &maps, &stores, overwrite);
                 installations = self.keep_uploads(&uploads, check).await?;
+            }
+            // A trial transfers the whole map, so it runs only once, and as late as possible.
+            for map in &maps {
+                self.keep_uploads(&uploads, self.try_map(map, overwrite)).await?;
             }
 
             let mut outstanding = Outstanding::new(self, kinds.clone(), overwrite);
@@ -215,7 +219,7 @@ impl Backups {
         Ok(parts)
     }
 
-    /// Fails unless the nodes of all parts are running, accept the states and the maps, and have no data that the
+    /// Fails unless the nodes of all parts are running, accept the states, and have no data that the
     /// restore must not discard. Returns the installation of each state.
     async fn check_cluster(
         &self,
@@ -229,7 +233,7 @@ impl Backups {
             installations.push(self.plan_installation(state, overwrite).await?);
         }
         for map in maps {
-            self.try_map(map, overwrite).await?;
+            self.ready_replica(&map.kind).await?;
         }
         for StoreRestore { kind, condition, .. } in stores {
             let nodes = self.survey_for_first_start(kind).await?;

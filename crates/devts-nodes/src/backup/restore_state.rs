@@ -56,7 +56,8 @@ impl Backups {
         replicas.errors.pop().map_or(Ok(replicas), Err)
     }
 
-    /// Checks that all running replicas can read a state, and chooses the one that installs it. Changes nothing.
+    /// Checks that all running replicas can read a state, and chooses the one that installs it. Changes
+    /// nothing.
     pub(super) async fn plan_installation(
         &self,
         restore: &mut StateRestore,

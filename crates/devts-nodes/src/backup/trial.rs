@@ -10,7 +10,8 @@ const MAX_LAG: u64 = 10_000;
 /// A complete trial costs a follower its state. So it needs a restore that `may_proceed` afterwards, and a
 /// leader and a quorum that are intact without that follower.
 ///
-/// An instance does not serve during a trial, so one that `has_tested` the backup of another store is preferred.
+/// An instance does not serve during a trial, so one that `has_tested` the backup of another store is
+/// preferred.
 pub(super) fn choose(
     surveys: &[Survey],
     may_proceed: bool,

@@ -86,28 +86,38 @@ impl Backups {
         }
     }
 
-    /// Runs `step`, and meanwhile keeps the `waiting` uploads from expiring. Fails at once if a node has lost its
-    /// file.
+    /// Runs `step`, and meanwhile keeps the `waiting` uploads from expiring. Fails at once if a node has lost
+    /// its file.
     pub(super) async fn keep_uploads<T>(
         &self,
         waiting: &[Uploaded<'_>],
         step: impl Future<Output = Result<T, BackupError>>,
     ) -> Result<T, BackupError> {
-        let (step, ended) = with_end_signal(step);
-        let renewals = waiting.iter().map(|upload| self.renew_until(upload, ended.clone()));
+        let (step, renewals) = self.with_renewals(waiting, step);
         Ok(try_join(step, try_join_all(renewals)).await?.0)
     }
 
-    /// Like [`keep_uploads`](Backups::keep_uploads), for a step that changes data and so must not be cut short.
-    /// A lost file is noticed again when its store is due.
+    /// Like [`keep_uploads`](Backups::keep_uploads), for a step that changes data and so must not be cut
+    /// short. A lost file is noticed again when its store is due.
     pub(super) async fn try_to_keep_uploads<T>(
         &self,
         waiting: &[Uploaded<'_>],
         step: impl Future<Output = T>,
     ) -> T {
-        let (step, ended) = with_end_signal(step);
-        let renewals = waiting.iter().map(|upload| self.renew_until(upload, ended.clone()));
+        let (step, renewals) = self.with_renewals(waiting, step);
         join(step, join_all(renewals)).await.0
+    }
+
+    /// Returns `step`, and for each upload a future that renews it until `step` has completed.
+    fn with_renewals<F: Future>(
+        &self,
+        waiting: &[Uploaded<'_>],
+        step: F,
+    ) -> (impl Future<Output = F::Output>, Vec<impl Future<Output = Result<(), BackupError>>>) {
+        let (sender, receiver) = oneshot::channel();
+        let ended = receiver.shared();
+        let renewals = waiting.iter().map(|upload| self.renew_until(upload, ended.clone())).collect();
+        (step.inspect(move |_| drop(sender)), renewals)
     }
 
     /// A renewal is never abandoned half-way, because the node could not take its file while it handles one.
@@ -140,9 +150,3 @@ impl Backups {
 }
 
 type EndSignal = Shared<oneshot::Receiver<()>>;
-
-/// Returns `step`, and a future that completes with it.
-fn with_end_signal<F: Future>(step: F) -> (impl Future<Output = F::Output>, EndSignal) {
-    let (sender, receiver) = oneshot::channel();
-    (step.inspect(move |_| drop(sender)), receiver.shared())
-}

@@ -14,6 +14,7 @@ pub(crate) mod sources;
 #[path = "../../../devts-store/tests/common/workload.rs"]
 pub(crate) mod workload;
 
+pub(crate) mod counter;
 pub(crate) mod fleet;
 pub(crate) mod hosts;
 pub(crate) mod instances;

@@ -1,6 +1,7 @@
 //! Tests that a restore of several parts either changes none of them, or says which ones are left.
 
-use crate::instances::{Counter, Instances, SECOND, Web};
+use crate::common::counter::Counter;
+use crate::instances::{Instances, SECOND, Web};
 use crate::logs;
 use devts::sim::{Disk, Shared, SimCluster, World};
 use devts::{NodeHandle, Result};
@@ -51,6 +52,22 @@ impl Parts {
         Ok(backup)
     }
 
+    /// Backs up a store of 500 kB, and waits until all disks have the later writes.
+    async fn back_up_large_store(&self) -> Result<Backup> {
+        self.services.store().put("large", vec![7; 500_000]).await?;
+        let backup = self.back_up_and_continue().await?;
+        self.counter.sleep(SECOND).await;
+        Ok(backup)
+    }
+
+    /// Returns a backup with keys that the map no longer has.
+    async fn back_up_and_delete_keys(&self, numbers: Range<usize>) -> Result<Backup> {
+        self.set_keys(numbers.clone(), Some("old")).await?;
+        let backup = self.back_up_and_continue().await?;
+        self.set_keys(numbers, None).await?;
+        Ok(backup)
+    }
+
     /// Sets or deletes keys of the map.
     async fn set_keys(&self, numbers: Range<usize>, value: Option<&'static str>) -> Result {
         let writes = numbers.map(move |number| (format!("key/{number}"), value.map(Into::into)));
@@ -96,6 +113,22 @@ async fn until(world: &World, has_happened: impl Fn() -> bool) {
     }
 }
 
+fn has_file(instances: &Instances, instance: usize, part_of_name: &str) -> bool {
+    disk(instances, instance).list().iter().any(|name| name.contains(part_of_name))
+}
+
+fn has_replaced(instances: &Instances, instance: usize) -> bool {
+    has_file(instances, instance, "replaced-")
+}
+
+async fn until_first_upload(instances: &Instances) {
+    until(&instances.world, || has_file(instances, 0, "backup.received")).await;
+}
+
+async fn until_first_replacement(instances: &Instances) {
+    until(&instances.world, || (0..3).any(|instance| has_replaced(instances, instance))).await;
+}
+
 fn assert_refused(error: BackupError, reason: &str) {
     let error = format!("{:?}", devts::Error::from(error));
     assert!(error.contains(reason), "{error}");
@@ -105,9 +138,7 @@ fn assert_refused(error: BackupError, reason: &str) {
 #[test]
 fn restore_whose_last_store_does_not_fit_on_one_volume_changes_no_part() {
     with_parts(3, async |instances, parts| {
-        parts.services.store().put("large", vec![7; 500_000]).await?;
-        let backup = parts.back_up_and_continue().await?;
-        instances.world.sleep(SECOND).await;
+        let backup = parts.back_up_large_store().await?;
         let small = disk(instances, 2);
         small.set_capacity(Some(small.used() + 200_000));
         let error = parts.services.backups().replace(&backup).await.unwrap_err();
@@ -126,9 +157,7 @@ fn restore_whose_last_store_does_not_fit_on_one_volume_changes_no_part() {
 #[test]
 fn restore_whose_upload_fits_but_whose_new_journal_does_not_changes_no_part() {
     with_parts(1, async |instances, parts| {
-        parts.services.store().put("large", vec![7; 500_000]).await?;
-        let backup = parts.back_up_and_continue().await?;
-        instances.world.sleep(SECOND).await;
+        let backup = parts.back_up_large_store().await?;
         let disk = disk(instances, 0);
         disk.set_capacity(Some(disk.used() + 800_000));
         assert_refused(parts.services.backups().replace(&backup).await.unwrap_err(), "the new journal needs");
@@ -145,9 +174,7 @@ fn restore_whose_upload_fits_but_whose_new_journal_does_not_changes_no_part() {
 #[test]
 fn restore_that_would_exceed_the_limits_of_a_map_changes_no_part() {
     with_parts(1, async |_, parts| {
-        parts.set_keys(0..1500, Some("old")).await?;
-        let backup = parts.back_up_and_continue().await?;
-        parts.set_keys(0..1500, None).await?;
+        let backup = parts.back_up_and_delete_keys(0..1500).await?;
         parts.set_keys(1500..MAX_KEYS, Some("new")).await?;
         assert_refused(parts.services.backups().replace(&backup).await.unwrap_err(), "the map is full");
         assert_eq!(parts.generations().await?, [NEW; 4]);
@@ -171,11 +198,9 @@ fn restore_changes_no_part_if_a_store_gets_data_during_the_uploads() {
         Ok(())
     });
     with_parts(1, async |instances, parts| {
-        let disk = disk(instances, 0);
-        disk.set_speed(Some(100_000));
+        disk(instances, 0).set_speed(Some(100_000));
         let first_write = async {
-            let is_uploading = || disk.list().iter().any(|name| name.contains("backup.received"));
-            until(&instances.world, is_uploading).await;
+            until_first_upload(instances).await;
             parts.settings.put("first", "write").await
         };
         let backups = parts.services.backups();
@@ -193,8 +218,7 @@ fn uploads_of_the_stores_outlast_the_slow_restore_of_another_part() {
     with_parts(1, async |instances, parts| {
         let backup = parts.back_up_and_continue().await?;
         let delay = async {
-            let disk = disk(instances, 0);
-            until(&instances.world, || disk.list().iter().any(|name| name.contains("backup.received"))).await;
+            until_first_upload(instances).await;
             parts.counter.call(|_, cx| Box::pin(cx.sleep(45 * SECOND))).await
         };
         let (restored, delayed) = join(parts.services.backups().replace(&backup), delay).await;
@@ -214,15 +238,13 @@ fn interrupted_restore_names_the_parts_that_are_left() {
             let lines = shown.clone();
             let backups = parts.services.backups();
             let backups = backups.on_progress(move |line| lines.with(|lines| lines.push(line.into())));
-            let has_replaced =
-                |instance| disk(instances, instance).list().iter().any(|name| name.contains("replaced-"));
-            let midway = until(&instances.world, || (0..3).any(has_replaced));
+            let midway = until_first_replacement(instances);
             if is_cancelled {
                 select(pin!(backups.replace(&backup)), pin!(midway)).await;
             } else {
                 let fail = async {
                     midway.await;
-                    instances.kill((1..3).filter(|instance| !has_replaced(*instance)).take(1))
+                    instances.kill((1..3).filter(|instance| !has_replaced(instances, *instance)).take(1))
                 };
                 let (restored, killed) = join(backups.replace(&backup), fail).await;
                 killed?;
@@ -246,9 +268,7 @@ fn lost_upload_of_a_later_store_does_not_interrupt_the_replacement_of_an_earlier
         let backup = parts.back_up_and_continue().await?;
         let queues = parts.services.store().node();
         let discard_upload = async {
-            let has_replaced =
-                |instance| disk(instances, instance).list().iter().any(|name| name.contains("replaced-"));
-            until(&instances.world, || (0..3).any(has_replaced)).await;
+            until_first_replacement(instances).await;
             queues.request(queues.id(), Upload { offset: 0, bytes: "other".into(), is_last: false }).await
         };
         let (restored, discarded) = join(parts.services.backups().replace(&backup), discard_upload).await;
@@ -264,13 +284,11 @@ fn lost_upload_of_a_later_store_does_not_interrupt_the_replacement_of_an_earlier
 #[test]
 fn restore_changes_no_part_if_a_map_fills_up_during_the_uploads() {
     with_parts(1, async |instances, parts| {
-        parts.set_keys(0..1500, Some("old")).await?;
-        let backup = parts.back_up_and_continue().await?;
-        parts.set_keys(0..1500, None).await?;
+        let backup = parts.back_up_and_delete_keys(0..1500).await?;
         let disk = disk(instances, 0);
         disk.set_speed(Some(100_000));
         let fill = async {
-            until(&instances.world, || disk.list().iter().any(|name| name.contains("backup.received"))).await;
+            until_first_upload(instances).await;
             disk.set_speed(None);
             parts.set_keys(1500..MAX_KEYS, Some("new")).await
         };

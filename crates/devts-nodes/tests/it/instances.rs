@@ -15,21 +15,6 @@ pub(crate) struct Web(pub(crate) Services);
 #[devts::node("web")]
 impl Node for Web {}
 
-/// A node of the user's own that has a state.
-pub(crate) struct Counter(pub(crate) u64);
-
-#[devts::node("counter")]
-impl Node for Counter {
-    #[snapshot]
-    fn snapshot(&self) -> u64 {
-        self.0
-    }
-    #[restore]
-    fn restore(&mut self, count: u64) {
-        self.0 = count;
-    }
-}
-
 pub(crate) struct Instances {
     pub(crate) world: World,
     pub(crate) cluster: SimCluster<Web>,

@@ -1,6 +1,7 @@
 //! Tests an instance that serves from its own data while the other instances are down.
 
-use crate::instances::{Counter, Instances, SECOND, Web};
+use crate::common::counter::Counter;
+use crate::instances::{Instances, SECOND, Web};
 use devts::sim::{Fault, MachineId, Shared, SimCluster, World};
 use devts::{Builder, FeedItem, Process, Result};
 use devts_nodes::queue::Queues;
