@@ -39,6 +39,10 @@ pub(crate) mod kv {
         pub(crate) use devts_nodes::KvError;
     }
 
+    pub(crate) mod event {
+        pub(crate) use devts_nodes::Written;
+    }
+
     pub(crate) mod handle {
         pub(crate) use devts_nodes::KvHandle;
     }
