@@ -1,10 +1,13 @@
 //! The child processes of the rig: a server, and its callers.
 
+use devts::errors::RequestError;
 use devts::{Cluster, Context, Deferred, Error, Event, Node, NodeId, Reply, Result};
 use devts_examples::say;
-use futures_util::future::{join, join_all, select};
+use futures_util::future::{Either, join, join_all, select};
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use serde::{Deserialize, Serialize};
+use std::future::pending;
+use std::pin::pin;
 use std::time::Duration;
 
 pub(super) const FLAG: &str = "--member";
@@ -71,17 +74,17 @@ impl Noise {
         }
     }
 
-    async fn make(self, node: Cluster, to: NodeId) {
+    async fn make(self, node: &Cluster, to: NodeId) {
         let price = |timeout| node.request(to, Price).timeout(timeout).map(drop);
         // A quorum of zero leaves the request behind at once.
         let straggler = || node.request_quorum([to], 0, Price).map(drop);
         let visit = || select(node.request(to, Next).timeout(LONG_TIMEOUT), Box::pin(node.sleep(SECOND)));
-        let visits = |rate| at_rate(&node, rate).for_each_concurrent(None, move |()| visit().map(drop));
-        let stragglers = || at_rate(&node, 2).for_each(|()| straggler());
+        let visits = |rate| at_rate(node, rate).for_each_concurrent(None, move |()| visit().map(drop));
+        let stragglers = || at_rate(node, 2).for_each(|()| straggler());
         match self {
             Noise::None => {}
             Noise::Import => stream::repeat(()).for_each_concurrent(200, |()| price(LONG_TIMEOUT)).await,
-            Noise::Flood => at_rate(&node, 50).for_each_concurrent(None, |()| price(5 * SECOND)).await,
+            Noise::Flood => at_rate(node, 50).for_each_concurrent(None, |()| price(5 * SECOND)).await,
             Noise::ManyDrops => _ = join(visits(100), stragglers()).await,
             Noise::FewDrops => _ = join(visits(10), stragglers()).await,
         }
@@ -109,7 +112,7 @@ pub(super) fn main(arguments: &[String]) -> Result {
 async fn serve(address: &str) -> Result {
     let _node = devts::join(address, Shop::default()).bind(address).await?;
     say(format_args!("{STARTED}"));
-    std::future::pending().await
+    pending().await
 }
 
 async fn call(address: &str, noise: Noise, quiet: u32) -> Result {
@@ -119,18 +122,10 @@ async fn call(address: &str, noise: Noise, quiet: u32) -> Result {
     let server = server.ok_or(Error::msg("the server is not a member"))?;
     node.sleep(SECOND).await; // until it is connected to the other caller too
     let links = node.counted().engine.links_up;
-    node.spawn(noise.make(Cluster::clone(&node), server));
-    if quiet == 0 {
-        node.sleep(5 * SECOND).await;
-        say(format_args!("{STARTED}"));
-        std::future::pending::<()>().await;
-    }
-    let timed = async |number| {
-        node.sleep(SECOND * number / 5).await;
-        let start = node.now();
-        node.request(server, Price).await.map(|()| node.now() - start)
+    let noise = noise.make(&node, server).then(|()| pending());
+    let results = match select(pin!(noise), pin!(ask(&node, server, quiet))).await {
+        Either::Left((results, _)) | Either::Right((results, _)) => results,
     };
-    let results = join_all((0..quiet).map(timed)).await;
     let mut times: Vec<Duration> = results.iter().flatten().copied().collect();
     times.sort_unstable();
     let most = times.get(times.len() * 9 / 10).copied().unwrap_or_default();
@@ -140,4 +135,20 @@ async fn call(address: &str, noise: Noise, quiet: u32) -> Result {
         0 => Ok(results.into_iter().try_for_each(|result| result.map(drop))?),
         more => Err(Error::msg(format!("it has reconnected {more} times"))),
     }
+}
+
+/// Sends five quiet requests a second, and returns the time that each has taken. A caller without any makes
+/// its noise until it is killed.
+async fn ask(node: &Cluster, server: NodeId, quiet: u32) -> Vec<Result<Duration, RequestError>> {
+    if quiet == 0 {
+        node.sleep(5 * SECOND).await;
+        say(format_args!("{STARTED}"));
+        return pending().await;
+    }
+    let timed = async |number| {
+        node.sleep(SECOND * number / 5).await;
+        let start = node.now();
+        node.request(server, Price).await.map(|()| node.now() - start)
+    };
+    join_all((0..quiet).map(timed)).await
 }

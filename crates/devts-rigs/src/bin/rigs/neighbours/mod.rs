@@ -37,7 +37,7 @@ fn main() -> Result {
 fn check_this_version(binary: &Path) -> Result {
     for (what, noise) in [("an import", Noise::Import), ("twice the capacity", Noise::Flood)] {
         let server = Server::start(binary)?;
-        let mut culprit = server.start_caller(binary, noise, 0)?;
+        let culprit = server.start_caller(binary, noise, 0)?;
         culprit.stdout().wait_for_line(member::STARTED)?;
         server.check(&format!("beside {what}"), server.start_caller(binary, Noise::None, 100)?)?;
     }
@@ -64,7 +64,7 @@ struct Server {
 impl Server {
     fn start(binary: &Path) -> Result<Server> {
         let address = format!("127.0.0.1:{}", free_port()?);
-        let mut process = start("server", binary, &[&address])?;
+        let process = start("server", binary, &[&address])?;
         process.stdout().wait_for_line(member::STARTED)?;
         Ok(Server { address, _process: process })
     }
