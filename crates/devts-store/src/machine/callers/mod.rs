@@ -243,7 +243,7 @@ impl Callers {
 
     /// Records that these calls are sent to the leader of `term`.
     pub(crate) fn begin_batch(&mut self, term: u64, calls: Vec<Call>, now: Duration) -> Batch {
-        let load = self.window.load(self.sent.len() + calls.len());
+        let load = self.window.load(self.sent.len());
         let last = calls.last().map(|call| (call.id, call.request.timeout));
         let batch = self.sent.begin_batch(term, calls, load, now);
         if let Some((id, timeout)) = last.filter(|_| self.sent.bytes() > BATCH_BYTES) {

@@ -133,8 +133,14 @@ impl Sent {
         }
     }
 
-    /// Records a batch that [`sendable`](Sent::sendable) allows.
-    pub(super) fn begin_batch(&mut self, term: u64, calls: Vec<Call>, load: Load, now: Duration) -> Batch {
+    /// Records a batch that [`sendable`](Sent::sendable) allows. `load` is that of the earlier commands.
+    pub(super) fn begin_batch(
+        &mut self,
+        term: u64,
+        calls: Vec<Call>,
+        mut load: Load,
+        now: Duration,
+    ) -> Batch {
         if self.is_empty() {
             self.knowledge = Knowledge::Appended;
             self.bound = Position::default();
@@ -150,7 +156,13 @@ impl Sent {
         self.next_slot = slots.end;
         self.ids.extend(calls.iter().map(|call| call.id));
         self.bytes += calls.iter().map(|call| call.request.command.len()).sum::<usize>();
-        let command = |(call, slot)| SentCommand { call, sent_at: now, load, slot, may_be_skipped: false };
+        let command = |(call, slot)| SentCommand {
+            call,
+            sent_at: now,
+            load: load.add_command(),
+            slot,
+            may_be_skipped: false,
+        };
         self.commands.extend(calls.into_iter().zip(slots.clone()).map(command));
         Batch { after, series: self.series, slots }
     }

@@ -15,8 +15,9 @@
 use std::time::Duration;
 
 /// The size of the window before the first reply. Later it may grow to [`GROWTH`] times of what was in use,
-/// so that one cheap command cannot admit any number of expensive ones.
-const INITIAL: usize = 256;
+/// so that one cheap command cannot admit any number of expensive ones. The commands of all nodes wait for
+/// these, however long they turn out to take.
+const INITIAL: usize = 64;
 const GROWTH: usize = 4;
 /// The most work that is aimed at, however patient the writer is. The calls of all nodes wait for it.
 ///
@@ -30,8 +31,17 @@ const SMALL_BATCH: usize = 4;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Load {
     worked: Duration,
-    /// The commands in progress, including the batch of this one.
+    /// The commands in progress, up to and including this one. The later ones of its batch may still be
+    /// unapplied at its reply, so their work is not measured.
     commands: usize,
+}
+
+impl Load {
+    /// Counts one more command, and returns its load.
+    pub(super) fn add_command(&mut self) -> Load {
+        self.commands += 1;
+        *self
+    }
 }
 
 #[derive(Debug, Default)]
