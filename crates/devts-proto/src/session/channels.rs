@@ -25,6 +25,9 @@ struct Channel {
     /// Cumulative weight sent, and the limit that the peer has granted.
     sent: u64,
     limit: u64,
+    /// The limit that the last message required. It is below `sent` after a large message, whose excess every
+    /// channel may have, and which therefore must not count against the overdraft of the others.
+    required: u64,
     peer_window: Option<u64>,
     read_rate: ReadRate,
     sending: bool,
@@ -59,13 +62,17 @@ impl Channel {
     }
 
     fn overdrawn(&self) -> u64 {
-        self.sent.saturating_sub(self.limit)
+        self.required.saturating_sub(self.limit)
+    }
+
+    fn limit_required_by(&self, weight: u64) -> u64 {
+        self.sent + weight.min(self.max_weight())
     }
 
     /// Returns whether a message of this weight fits, given the overdraft of all channels.
     fn fits(&self, weight: u64, overdrawn: u64) -> bool {
         let allowance = self.read_rate.allowance(overdrawn - self.overdrawn());
-        self.sent + weight.min(self.max_weight()) <= self.limit.saturating_add(allowance)
+        self.limit_required_by(weight) <= self.limit.saturating_add(allowance)
     }
 
     /// Marks `bytes` of message bodies as consumed, oldest first. At most one empty message is consumed per
@@ -201,6 +208,7 @@ impl Channels {
     pub(super) fn sent(&mut self, id: ChannelId, len: usize) {
         if let Some(channel) = self.map.get_mut(&id) {
             self.overdrawn -= channel.overdrawn();
+            channel.required = channel.limit_required_by(weight(len));
             channel.sent += weight(len);
             self.overdrawn += channel.overdrawn();
         }

@@ -2,6 +2,7 @@
 
 use devts::sim::{Plan, Shared, World};
 use devts::{Bytes, Channel, Config, Context, Event, Node, NodeHandle, Result};
+use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -52,6 +53,11 @@ struct Pair {
 
 impl Pair {
     async fn flood(&self, channels: usize, len: usize, reads: usize) {
+        self.start_flood(channels, len, reads).await;
+        self.sender.sleep(3 * SECOND).await;
+    }
+
+    async fn start_flood(&self, channels: usize, len: usize, reads: usize) {
         let message = Bytes::from(vec![0; len]);
         for _ in 0..channels {
             let channel: Channel<Bytes, ()> =
@@ -59,7 +65,12 @@ impl Pair {
             let message = message.clone();
             self.sender.spawn(async move { while channel.send(message.clone()).await.is_ok() {} });
         }
-        self.sender.sleep(3 * SECOND).await;
+    }
+
+    /// Returns the bytes that a new channel delivers in its first 3 s.
+    async fn throughput(&self) -> usize {
+        self.flood(1, 64 << 10, usize::MAX).await;
+        self.totals().await.pop().unwrap()
     }
 
     async fn slowest_request(&self, len: usize) -> Duration {
@@ -149,6 +160,54 @@ fn one_channel_fills_a_long_link() {
         pair.totals().await
     });
     assert!(totals[0] > 19_000_000, "{totals:?} in 3 s");
+}
+
+#[test]
+#[ignore = "slow"]
+fn paused_readers_do_not_slow_a_channel_that_is_read() {
+    for link in ["latency 25ms rate 8000000", "latency 50ms rate 4000000"] {
+        let beside = |channels, len, reads| {
+            with_pair(link, [None; 2], async |pair| {
+                for _ in 0..channels {
+                    pair.flood(1, len, reads).await;
+                }
+                pair.throughput().await
+            })
+        };
+        let alone = beside(0, 0, 0);
+        for (channels, len, reads) in [(20, 64 << 10, 60), (4, 4 << 20, 0)] {
+            let total = beside(channels, len, reads);
+            assert!(total >= alone / 100 * 95, "{link}: {total} of {alone} B beside {channels} readers");
+        }
+    }
+}
+
+/// Each round drops a waiting `recv`, a waiting `send` and the channel, and then an `open` that was polled.
+#[test]
+#[ignore = "slow"]
+fn dropped_futures_and_channels_return_their_slots_and_windows() {
+    with_pair("latency 1ms", [None; 2], async |pair| {
+        let open = || pair.sender.open::<_, Bytes, ()>(pair.receiver.id(), Read(usize::MAX));
+        let message = Bytes::from(vec![0; 64 << 10]);
+        for _ in 0..1100 {
+            let channel = open().await.unwrap();
+            assert!(channel.recv().now_or_never().is_none());
+            while channel.send(message.clone()).now_or_never().is_some() {}
+            drop(channel);
+            drop(open().now_or_never());
+            pair.sender.sleep(SECOND / 50).await;
+        }
+        assert!(pair.totals().await.iter().step_by(2).all(|total| *total == 256 << 10));
+        for node in [&pair.sender, &pair.receiver] {
+            let stats = node.stats().await.unwrap();
+            for name in ["channels", "channels received"] {
+                let queue = stats.queue(name).unwrap();
+                assert_eq!((queue.count, queue.refused), (0, 0), "{name}");
+            }
+        }
+        pair.flood(1, 64 << 10, 200).await;
+        assert!(pair.unread().await > 2 << 20);
+    });
 }
 
 #[test]

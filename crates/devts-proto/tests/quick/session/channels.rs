@@ -6,7 +6,7 @@ use devts_proto::call::{Call, CallError, ChannelEnd};
 use devts_proto::id::ChannelId;
 use devts_proto::session::{Incoming, Lane};
 
-fn open(pair: &mut Pair, at: usize) -> (ChannelId, ChannelId) {
+pub(super) fn open(pair: &mut Pair, at: usize) -> (ChannelId, ChannelId) {
     let mine = pair.session(at).open(1, b"hello").expect("the session has capacity");
     pair.settle();
     let got = pair.got(1 - at);
@@ -227,34 +227,6 @@ fn the_number_of_channels_of_a_peer_is_bounded() {
     pair.session(0).channel_close(ids[0], ChannelEnd::PeerGone);
     pair.settle();
     open(&mut pair, 0);
-}
-
-/// Returns how many messages of 64 KiB a new channel takes once its reader has read this many windows.
-fn window_after(pair: &mut Pair, windows: usize) -> usize {
-    let (here, there) = open(pair, 0);
-    let mut unread = 0;
-    for _ in 0..=windows {
-        (0..unread).for_each(|_| pair.session(1).channel_consumed(there, 64 << 10));
-        pair.settle();
-        while pair.session(0).channel_send(here, &[1; 64 << 10]).is_ok() {}
-        pair.settle();
-        unread = pair.got(1).len();
-    }
-    unread
-}
-
-#[test]
-fn window_grows_only_with_reading_and_within_the_limit_of_the_session() {
-    let mut pair = Pair::linked(&Config::default()).with_overdraft(true);
-    assert_eq!(window_after(&mut pair, 0), 3);
-    let stalled: Vec<usize> = (0..5).map(|_| window_after(&mut pair, 7)).collect();
-    assert!((56..=60).contains(&stalled[0]) && (2..=4).contains(&stalled[4]), "{stalled:?}");
-    pair.session(1).channel_close(ChannelId(3), ChannelEnd::PeerGone);
-    assert!(window_after(&mut pair, 7) >= 56, "a dropped channel returns its overdraft");
-    assert!(
-        window_after(&mut Pair::linked(&Config::default()), 7) <= 4,
-        "without an overdraft, the window stays"
-    );
 }
 
 #[test]

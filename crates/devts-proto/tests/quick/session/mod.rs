@@ -2,6 +2,7 @@
 
 mod calls;
 mod channels;
+mod overdraft;
 mod resume;
 mod states;
 
