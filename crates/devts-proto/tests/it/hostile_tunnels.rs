@@ -127,7 +127,7 @@ fn the_forward_queue_of_a_link_is_bounded() {
         );
     }
     let queued = local.sent(to).len();
-    assert!((32..=33).contains(&queued), "{queued} chunks of 32 KiB");
+    assert!((31..=32).contains(&queued), "{queued} chunks of 32 KiB");
     assert_eq!(ends(&local.sent(from)), 1000 - queued);
     assert_eq!(local.engine.counters().pipes_broken, 1000 - queued as u64);
     assert_eq!(local.closed, []);

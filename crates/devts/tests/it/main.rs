@@ -55,6 +55,7 @@ mod requests_by_kind;
 mod runtime_shutdown;
 mod schemas;
 mod second_release;
+mod shared_relays;
 mod shared_state;
 mod shutdown;
 mod sim;

@@ -1,57 +1,77 @@
 //! A bounded queue of tunnel frames waiting to be forwarded on one link.
+//!
+//! The nodes whose frames it holds share it fairly. Otherwise a few busy tunnels would delay the frames of a
+//! quiet one, and close it whenever they have filled the queue.
+//!
+//! - A node may hold as much as it leaves free, so some capacity remains for the nodes that hold less.
+//! - Frames leave in the order of their *finish tags*, as in self-clocked fair queueing. Each node thus gets
+//!   an equal part of the link, and its own frames stay in order.
 
 use crate::checksum::Checksum;
+use crate::id::NodeId;
 use crate::wire::Frame;
-use alloc::collections::VecDeque;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 /// Maximum number of forwarded bytes queued per link.
-pub(crate) const MAX_QUEUED: usize = 1 << 20;
-/// Capacity that an empty queue retains.
-const RETAINED_CAPACITY: usize = 4096;
+pub(crate) const MAX_QUEUED: usize = 2 << 20;
 
 /// Encoded frames waiting to be written to one link.
 #[derive(Debug, Default)]
 pub(crate) struct ForwardQueue {
-    /// The encoded frames. Bytes before `taken` have already been written.
-    encoded: Vec<u8>,
-    taken: usize,
-    /// The end offset of each queued frame.
-    ends: VecDeque<usize>,
+    /// By finish tag and source.
+    frames: BTreeMap<(u64, NodeId), Vec<u8>>,
+    /// Only the sources that have frames.
+    sources: BTreeMap<NodeId, Source>,
+    /// The finish tag of the frame that has left last. A source that was idle starts from here.
+    served: u64,
+    bytes: usize,
+}
+
+/// The queued frames of one node.
+#[derive(Clone, Copy, Debug)]
+struct Source {
+    bytes: usize,
+    last_tag: u64,
 }
 
 impl ForwardQueue {
     pub(crate) fn bytes(&self) -> usize {
-        self.encoded.len() - self.taken
+        self.bytes
     }
 
-    pub(crate) fn is_full(&self) -> bool {
-        self.bytes() >= MAX_QUEUED
-    }
-
-    pub(crate) fn push(&mut self, checksum: Checksum, frame: &Frame) {
-        // Compact the buffer, which would grow forever if the queue never ran empty.
-        if self.taken > MAX_QUEUED {
-            self.encoded.drain(..self.taken);
-            self.ends.iter_mut().for_each(|end| *end -= self.taken);
-            self.taken = 0;
+    /// Queues a frame that the tunnel endpoint `source` has sent. Returns `false` if it exceeds the share of
+    /// that node.
+    pub(crate) fn push(&mut self, checksum: Checksum, source: NodeId, frame: &Frame) -> bool {
+        let mut encoded = Vec::new();
+        frame.encode(checksum, &mut encoded);
+        let len = encoded.len();
+        let before = self.sources.get(&source).copied().unwrap_or(Source { bytes: 0, last_tag: self.served });
+        let after = Source { bytes: before.bytes + len, last_tag: before.last_tag + len as u64 };
+        if after.bytes > MAX_QUEUED.saturating_sub(self.bytes + len) {
+            return false;
         }
-        frame.encode(checksum, &mut self.encoded);
-        self.ends.push_back(self.encoded.len());
+        // Spare capacity would be memory that the bound does not count.
+        encoded.shrink_to_fit();
+        self.frames.insert((after.last_tag, source), encoded);
+        self.sources.insert(source, after);
+        self.bytes += len;
+        true
     }
 
     /// Moves whole frames to `out` until its length reaches `end`.
     pub(crate) fn take(&mut self, out: &mut Vec<u8>, end: usize) {
         while out.len() < end
-            && let Some(frame) = self.ends.pop_front()
+            && let Some(((tag, node), frame)) = self.frames.pop_first()
         {
-            out.extend_from_slice(&self.encoded[self.taken..frame]);
-            self.taken = frame;
-        }
-        if self.ends.is_empty() {
-            self.encoded.clear();
-            self.encoded.shrink_to(RETAINED_CAPACITY);
-            self.taken = 0;
+            out.extend_from_slice(&frame);
+            self.served = tag;
+            self.bytes -= frame.len();
+            let source = self.sources.get_mut(&node).expect("each frame is counted for its source");
+            source.bytes -= frame.len();
+            if source.bytes == 0 {
+                self.sources.remove(&node);
+            }
         }
     }
 }
@@ -59,27 +79,43 @@ impl ForwardQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checksum;
+    use crate::checksum::crc32c;
+    use alloc::vec;
 
-    /// The queue never runs empty here, so `push` has to compact the buffer.
+    fn frame(offset: u64, len: usize) -> Frame {
+        Frame::Data { lane: 0, offset, bytes: vec![0; len].into() }
+    }
+
+    fn push(queue: &mut ForwardQueue, source: u64, frame: &Frame) -> bool {
+        queue.push(crc32c, NodeId::new(source).unwrap(), frame)
+    }
+
+    fn assert_next(queue: &mut ForwardQueue, frame: &Frame) {
+        let mut expected = Vec::new();
+        frame.encode(crc32c, &mut expected);
+        let mut taken = Vec::new();
+        queue.take(&mut taken, 1);
+        assert!(taken == expected);
+    }
+
     #[test]
-    fn forward_queue_preserves_order_across_compactions() {
+    fn frames_of_one_source_stay_in_order() {
         let mut queue = ForwardQueue::default();
-        let mut said = Vec::new();
-        let mut out = Vec::new();
-        for number in 0..400 {
-            let frame =
-                Frame::Data { lane: 0, offset: number, bytes: alloc::vec![number as u8; 10_000].into() };
-            frame.encode(checksum::crc32c, &mut said);
-            queue.push(checksum::crc32c, &frame);
-            if number > 0 {
-                let end = out.len() + 1;
-                queue.take(&mut out, end);
-            }
-            assert!(queue.bytes() > 0 && queue.encoded.len() < 2 * MAX_QUEUED);
+        let frames = [frame(0, 30_000), frame(1, 1), frame(2, 5000), frame(3, 1)];
+        assert!(frames.iter().all(|frame| push(&mut queue, 1, frame)));
+        frames.iter().for_each(|frame| assert_next(&mut queue, frame));
+        assert!(queue.bytes() == 0 && queue.sources.is_empty());
+    }
+
+    #[test]
+    fn quiet_source_is_accepted_and_served_beside_any_number_of_busy_ones() {
+        let mut queue = ForwardQueue::default();
+        let chunk = frame(0, 32 << 10);
+        for source in 1..200 {
+            while push(&mut queue, source, &chunk) {}
         }
-        assert!(said.len() > 2 * MAX_QUEUED);
-        queue.take(&mut out, usize::MAX);
-        assert!(out == said && queue.bytes() == 0);
+        assert!(queue.bytes() <= MAX_QUEUED);
+        assert!(push(&mut queue, 200, &frame(0, 100)));
+        assert_next(&mut queue, &frame(0, 100));
     }
 }

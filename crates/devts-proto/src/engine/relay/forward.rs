@@ -60,17 +60,17 @@ pub(crate) fn send_back(env: &mut Env, route: &Route, what: Piped) {
     }
 }
 
-/// Queues a tunnel frame on the direct link to `to`. Returns `false` if there is no such link or its queue is
-/// full.
+/// Queues a tunnel frame on the direct link to `to`. Returns `false` if there is no such link or the frame's
+/// source has used up its share of the queue.
 pub(crate) fn queue_for(env: &mut Env, to: NodeId, route: Route, what: Piped) -> bool {
     let Some(id) = env.direct_link_to(to) else { return false };
     let checksum = env.config.checksum;
     let Some(link) = env.links.get_mut(&id) else { return false };
-    if link.forward_queue.is_full() {
+    let source = if route.back { route.way[route.way.len() - 1] } else { route.way[0] };
+    if !link.forward_queue.push(checksum, source, &Frame::Pipe { route, what }) {
         env.counters.frames_dropped += 1;
         return false;
     }
-    link.forward_queue.push(checksum, &Frame::Pipe { route, what });
     env.request_write(id);
     true
 }
