@@ -1,5 +1,6 @@
 //! Accepts connections and limits pending handshakes, so that a connection flood cannot lock out members.
 
+use super::budget::Budget;
 use super::{Driver, descriptors};
 use crate::node_core::Core;
 use crate::queues::report::Report;
@@ -41,27 +42,7 @@ pub(crate) async fn accept(core: Arc<Core>, listener: Arc<dyn Listener>) {
 }
 
 /// The rate limiter for handshakes with non-member addresses.
-pub(super) type HandshakeBudget = Budget<RATE>;
-
-/// A token bucket that allows a burst of `RATE` and refills at `RATE` per second.
-#[derive(Debug, Default)]
-pub(super) struct Budget<const RATE: u32> {
-    spent: Duration,
-    updated_at: Instant,
-}
-
-impl<const RATE: u32> Budget<RATE> {
-    /// Takes a token. Returns `false` if the bucket is empty.
-    pub(super) fn take(&mut self, now: Instant) -> bool {
-        self.spent = self.spent.saturating_sub(now.since(self.updated_at));
-        self.updated_at = now;
-        let allowed = self.spent < Duration::from_secs(1);
-        if allowed {
-            self.spent += Duration::from_secs(1) / RATE;
-        }
-        allowed
-    }
-}
+pub(super) type HandshakeBudget = Budget<IpAddr, RATE>;
 
 impl Driver {
     /// Counts a connection that was closed because of a limit, and logs which limit it was.
@@ -80,7 +61,7 @@ impl Driver {
         // The other nodes of this process connect over loopback, whatever address they advertise.
         let is_sibling = source.is_loopback() && self.core.addresses.shared_port.get().is_some();
         let is_member = is_sibling || self.engine.view().any(|claim| claim.address.ip() == source);
-        if self.secure.is_some() && !is_member && !self.handshakes.take(now) {
+        if self.secure.is_some() && !is_member && !self.handshakes.take(now, source) {
             self.over_limit(&format!("{RATE} handshakes per second with non-member addresses"));
             return false;
         }
@@ -102,23 +83,5 @@ impl Driver {
             ),
         });
         oldest.inspect(|oldest| self.drop_link(now, *oldest)).is_some()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{HandshakeBudget, RATE};
-    use devts_proto::Instant;
-    use std::time::Duration;
-
-    #[test]
-    fn handshake_limiter_allows_a_burst_then_a_steady_rate() {
-        let mut budget = HandshakeBudget::default();
-        let mut taken = |millis: u64| {
-            let now = Instant::from_origin(Duration::from_millis(millis));
-            (0..10 * RATE).filter(|_| budget.take(now)).count() as u32
-        };
-        assert_eq!([taken(10_000), taken(10_000), taken(10_100)], [RATE, 0, RATE / 10]);
-        assert_eq!(taken(100_000), RATE, "the burst is one second's rate");
     }
 }

@@ -2,7 +2,7 @@
 //! delay a response.
 
 use super::Driver;
-use super::accept::Budget;
+use super::budget::Budget;
 use crate::diagnostics::queries::{Position, PositionQuery, Topic, WhyQuery};
 use crate::diagnostics::remote::{KnownNode, StatsFrom, WhyFrom};
 use crate::diagnostics::why::{Why, standing};
@@ -23,7 +23,7 @@ const RATE: u32 = 50;
 pub(super) struct Answers {
     /// The type index that each member has assigned to each query.
     query_types: SortedMap<Life, Vec<(Topic, u16)>>,
-    budget: Budget<RATE>,
+    budget: Budget<NodeId, RATE>,
 }
 
 impl Answers {
@@ -53,7 +53,8 @@ impl Driver {
     pub(super) fn answer_query(&mut self, now: Instant, from: Life, call: &Call, cost: usize) -> bool {
         let Call::Request { request, ty, body, .. } = call else { return false };
         let Some(topic) = self.answers.topic(from, *ty) else { return false };
-        let may_answer = matches!(topic, Topic::Echo | Topic::Position) || self.answers.budget.take(now);
+        let may_answer =
+            matches!(topic, Topic::Echo | Topic::Position) || self.answers.budget.take(now, from.node);
         let (outcome, answer) = match may_answer.then(|| self.answer(now, topic, body)) {
             Some(Ok(answer)) => (Outcome::Ok, answer),
             Some(Err(text)) => (Outcome::Remote, text.into_bytes()),

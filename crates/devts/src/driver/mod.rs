@@ -7,6 +7,7 @@ pub(crate) mod accept;
 mod advertised;
 mod answers;
 pub(crate) mod auto_address;
+mod budget;
 mod buffer;
 mod calls;
 mod channels;

@@ -56,6 +56,8 @@ mod requests_by_kind;
 mod runtime_shutdown;
 mod schemas;
 mod second_release;
+mod shared_limits;
+mod shared_relays;
 mod shared_state;
 mod shutdown;
 mod sim;

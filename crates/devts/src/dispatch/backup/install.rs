@@ -44,9 +44,10 @@ impl Dispatch {
         }
         let setting = if *may_start_alone { Setting::StartAlone } else { Setting::NoBootstrap };
         let text = format!(
-            "starting with an empty state, because neither the data directory nor a running node has one, \
-             although {} suggests that this is no first start. Unless this kind of node is new, its data is \
-             missing: check that the volume is mounted, or restore a backup",
+            "starting with an empty state for `{}`, because neither the data directory nor a running node has \
+             one, although {} suggests that this is no first start. Unless this kind of node is new, its data \
+             is missing: check that the volume is mounted, or restore a backup",
+            self.core.kind,
             setting.name(settings.has_variables)
         );
         self.core.log_line(Level::Warn, "devts::node", text);

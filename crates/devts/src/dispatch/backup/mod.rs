@@ -13,6 +13,7 @@ use crate::event_set::{EventSet, Gap};
 use crate::message::backup::{BackupRequest, BackupResponse, Position, Report, SavedState};
 use crate::message::event;
 use crate::queues::mailbox::Item;
+use devts_proto::NodeId;
 use devts_proto::engine::Outcome;
 use install::InitialState;
 use std::collections::VecDeque;
@@ -73,7 +74,7 @@ impl Dispatch {
             }
             BackupRequest::Save { .. } => return self.save_state(replier),
             BackupRequest::Read { transfer, offset } => transfers.read(transfer, offset, self.max_piece()),
-            BackupRequest::Create => Ok(transfers.start(&self.core, Vec::new())),
+            BackupRequest::Create => Ok(transfers.start(&self.core, self.requester(&replier), Vec::new())),
             BackupRequest::Write { transfer, piece } => transfers.append(transfer, &piece),
             BackupRequest::Verify { transfer } => {
                 let served = self.verify_backup(transfer).await;
@@ -119,6 +120,10 @@ impl Dispatch {
         })
     }
 
+    fn requester(&self, replier: &Replier) -> NodeId {
+        replier.request().map_or(self.core.node, |(life, _)| life.node)
+    }
+
     fn save_state(&mut self, replier: Replier) {
         let mut events = self.without_ignored(self.applied_events(false));
         // The node's own queued events follow the backup. As gaps, no node could fill them after a restore.
@@ -136,12 +141,13 @@ impl Dispatch {
         };
         let core = self.core.clone();
         let transfers = self.backups.transfers.clone();
+        let requester = self.requester(&replier);
         self.core.tasks.spawn(async move {
             let describe = move |(state, schema)| {
                 SavedState { schema, missing_events, positions, gaps }.append_to(state)
             };
             let saved = encode_in_background(&core, snapshot, describe).await;
-            respond(replier, saved.map(|saved| transfers.start(&core, saved)));
+            respond(replier, saved.map(|saved| transfers.start(&core, requester, saved)));
         });
     }
 }

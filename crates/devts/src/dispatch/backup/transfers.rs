@@ -5,12 +5,15 @@ use crate::message::backup::BackupResponse;
 use crate::node_core::Core;
 use crate::sync::lock;
 use bytes::Bytes;
+use devts_proto::NodeId;
 use devts_proto::sorted::SortedMap;
 use log::Level;
+use std::cmp::Reverse;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// A further transfer displaces one that has ended, or else aborts the oldest, whose next request fails.
+/// A further transfer displaces one that has ended, or else aborts the oldest of the requester that has
+/// the most. The next request for that transfer fails.
 const MAX_TRANSFERS: usize = 4;
 /// A transfer is dropped after a whole interval without a piece.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
@@ -26,6 +29,7 @@ struct State {
 }
 
 struct Transfer {
+    requester: NodeId,
     bytes: Vec<u8>,
     is_idle: bool,
     /// The response to the request that has ended the transfer, in case that the requester has lost it.
@@ -33,22 +37,22 @@ struct Transfer {
 }
 
 impl Transfers {
-    pub(super) fn start(&self, core: &Arc<Core>, bytes: Vec<u8>) -> BackupResponse {
+    pub(super) fn start(&self, core: &Arc<Core>, requester: NodeId, bytes: Vec<u8>) -> BackupResponse {
         let len = bytes.len() as u64;
         let mut state = lock(&self.0);
         if state.open.len() >= MAX_TRANSFERS {
             let ended = state.open.iter().find(|(_, transfer)| transfer.outcome.is_some()).map(|(id, _)| *id);
             ended.and_then(|id| state.open.remove(&id));
         }
-        let aborted = (state.open.len() >= MAX_TRANSFERS).then(|| state.open.pop_first());
         // A repeated request can reach this node's next process, and must not find another transfer there.
         let wall = u64::try_from(core.runtime.wall().as_micros()).unwrap_or(0);
         state.last_id = wall.max(state.last_id + 1);
         let id = state.last_id;
-        state.open.insert(id, Transfer { bytes, is_idle: false, outcome: None });
+        state.open.insert(id, Transfer { requester, bytes, is_idle: false, outcome: None });
+        let aborted = (state.open.len() > MAX_TRANSFERS).then(|| state.abort_one());
         drop(state);
         if aborted.is_some() {
-            let text = format!("aborted a backup or restore, because {MAX_TRANSFERS} newer ones are running");
+            let text = format!("aborted a backup or restore, because {MAX_TRANSFERS} others are running");
             core.log_problem(Level::Warn, "devts::node", "backups", text);
         }
         core.tasks.spawn(self.clone().drop_when_idle(core.clone(), id));
@@ -91,7 +95,9 @@ impl Transfers {
     /// Frees the bytes of a transfer, and keeps `outcome` until the transfer is idle. Returns `outcome`.
     pub(super) fn end(&self, id: u64, outcome: Served) -> Served {
         if let Some(transfer) = lock(&self.0).open.get_mut(&id) {
-            *transfer = Transfer { bytes: Vec::new(), is_idle: false, outcome: Some(outcome.clone()) };
+            let requester = transfer.requester;
+            *transfer =
+                Transfer { requester, bytes: Vec::new(), is_idle: false, outcome: Some(outcome.clone()) };
         }
         outcome
     }
@@ -102,6 +108,13 @@ impl Transfers {
 }
 
 impl State {
+    fn abort_one(&mut self) -> Option<Transfer> {
+        let count = |requester| self.open.values().filter(|transfer| transfer.requester == requester).count();
+        let (&id, _) =
+            self.open.iter().min_by_key(|(id, transfer)| (Reverse(count(transfer.requester)), **id))?;
+        self.open.remove(&id)
+    }
+
     fn touch(&mut self, id: u64) -> Result<&mut Vec<u8>, String> {
         let transfer = self.open.get_mut(&id).ok_or(GONE)?;
         transfer.is_idle = false;
