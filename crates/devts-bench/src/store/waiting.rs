@@ -8,10 +8,13 @@ use devts::Feed;
 use devts_nodes::store::{OnDisk, StoreHandle};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 const TASKS: u64 = 1000;
+/// The time for the tasks to take their first values, which is not measured.
+const START: Duration = Duration::from_millis(300);
 
 /// Dropping this cancels the tasks.
 #[derive(Default)]
@@ -32,6 +35,10 @@ impl Waiting {
                     waiting.add(member, waiters, number).await?;
                 }
             }
+        }
+        if !waiting.tasks.is_empty() {
+            tokio::time::sleep(START).await;
+            waiting.wake_ups.iter().for_each(|count| count.store(0, Relaxed));
         }
         Ok(waiting)
     }
