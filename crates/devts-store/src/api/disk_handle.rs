@@ -44,6 +44,8 @@ impl<D: DiskMachine> StoreHandle<OnDisk<D>> {
     /// this returns. Indexes are the same on all nodes with the same [`id`](StoreHandle::id), so a reader can
     /// resume on any of them. The call contacts no other node, and has no timeout.
     ///
+    /// A task that waits costs the node nothing until its command is applied.
+    ///
     /// # Examples
     ///
     /// ```no_run

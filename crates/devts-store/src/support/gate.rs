@@ -28,34 +28,67 @@ pub struct Applicant {
 #[derive(Debug, Default)]
 pub struct Gate(Mutex<State>);
 
-/// The waiting calls by their numbers. Dropping the sender admits the call.
-type Queue = BTreeMap<u64, (Applicant, oneshot::Sender<()>)>;
+/// The calls of one issuer.
+#[derive(Debug, Default)]
+struct Calls {
+    /// By their numbers. Dropping the sender admits the call.
+    waiting: BTreeMap<u64, (Applicant, oneshot::Sender<()>)>,
+    bytes_in_flight: usize,
+}
+
+impl Calls {
+    fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.bytes_in_flight == 0
+    }
+}
 
 #[derive(Debug, Default)]
 struct State {
-    /// The number and the size of the calls in flight.
-    calls: usize,
-    bytes: usize,
-    byte_limit: ByteLimit,
-    waiting: Lanes<Queue>,
+    in_flight: InFlight,
+    lanes: Lanes<Calls>,
     last_number: u64,
     served: u64,
 }
 
-impl State {
-    fn next_waiting(&self) -> Option<Applicant> {
-        self.waiting.peek(|queue| queue.values().next().map(|(call, _)| *call))
-    }
+/// The calls in flight of all issuers.
+#[derive(Debug, Default)]
+struct InFlight {
+    calls: usize,
+    bytes: usize,
+    byte_limit: ByteLimit,
+}
 
+impl InFlight {
     /// Counts a call as in flight if it fits.
-    fn try_admit(&mut self, call: Applicant) -> bool {
-        let fits =
-            self.calls == 0 || (self.calls < call.limit && self.bytes + call.bytes <= self.byte_limit.get());
+    ///
+    /// An issuer can always use its equal share of the bytes, or send one call that is larger. Otherwise its
+    /// calls would wait for those of another issuer twice: here, and again at the receiver.
+    fn try_admit(&mut self, call: Applicant, of_issuer: &mut Calls, issuers: usize) -> bool {
+        let limit = self.byte_limit.get();
+        let has_bytes = self.bytes + call.bytes <= limit
+            || of_issuer.bytes_in_flight == 0
+            || of_issuer.bytes_in_flight + call.bytes <= limit / issuers;
+        let fits = self.calls == 0 || (self.calls < call.limit && has_bytes);
         if fits {
             self.calls += 1;
             self.bytes += call.bytes;
+            of_issuer.bytes_in_flight += call.bytes;
         }
         fits
+    }
+}
+
+impl State {
+    /// Admits the next waiting call that fits, and returns its sender.
+    fn admit_next(&mut self) -> Option<oneshot::Sender<()>> {
+        let issuers = self.lanes.iter().count();
+        self.lanes.pop(|calls| {
+            let next = calls.waiting.values().next()?.0;
+            self.in_flight
+                .try_admit(next, calls, issuers)
+                .then(|| calls.waiting.pop_first())?
+                .map(|(_, (_, sender))| sender)
+        })
     }
 }
 
@@ -108,7 +141,7 @@ impl Gate {
     }
 
     pub fn is_overloaded(&self, now: Duration) -> bool {
-        lock(&self.0).waiting.is_overloaded(now)
+        lock(&self.0).lanes.is_overloaded(now)
     }
 
     /// Reports a call that fails with `Busy`.
@@ -118,13 +151,16 @@ impl Gate {
 
     /// Also returns what the call has to wait for, unless it is admitted at once.
     fn enqueue(self: &Arc<Gate>, issuer: Issuer, call: Applicant) -> (Ticket, Option<oneshot::Receiver<()>>) {
-        let mut state = lock(&self.0);
-        state.last_number += 1;
-        let has_waited = !(state.next_waiting().is_none() && state.try_admit(call));
+        let State { in_flight, lanes, last_number, .. } = &mut *lock(&self.0);
+        *last_number += 1;
+        lanes.prune(Calls::is_empty, call.started);
+        let issuers = lanes.iter().count().max(1);
+        let calls = &mut lanes.of(issuer).calls;
+        let has_waited = !(calls.waiting.is_empty() && in_flight.try_admit(call, calls, issuers));
         let ticket = Ticket {
             gate: self.clone(),
             issuer,
-            number: state.last_number,
+            number: *last_number,
             bytes: call.bytes,
             has_waited,
             flight: None,
@@ -133,20 +169,20 @@ impl Gate {
             return (ticket, None);
         }
         let (sender, admission) = oneshot::channel();
-        state.waiting.prune(Queue::is_empty, call.started);
-        state.waiting.of(issuer).calls.insert(ticket.number, (call, sender));
+        calls.waiting.insert(ticket.number, (call, sender));
         (ticket, Some(admission))
     }
 
     fn must_refuse(&self, issuer: Issuer, call: Waiting, now: Duration) -> bool {
-        let State { waiting, served, .. } = &mut *lock(&self.0);
-        waiting.of(issuer).overload.must_refuse(call, *served, now)
+        let State { lanes, served, .. } = &mut *lock(&self.0);
+        lanes.of(issuer).overload.must_refuse(call, *served, now)
     }
 }
 
 impl Ticket {
     fn sent(mut self, call: Applicant, now: Duration) -> Ticket {
-        self.flight = Some(Flight { sent_at: now, bytes: lock(&self.gate.0).bytes, timeout: call.timeout });
+        self.flight =
+            Some(Flight { sent_at: now, bytes: lock(&self.gate.0).in_flight.bytes, timeout: call.timeout });
         self
     }
 
@@ -158,7 +194,7 @@ impl Ticket {
     pub fn served(self, now: Duration) {
         let mut state = lock(&self.gate.0);
         state.served += 1;
-        self.flight.into_iter().for_each(|flight| state.byte_limit.on_end(flight, now));
+        self.flight.into_iter().for_each(|flight| state.in_flight.byte_limit.on_end(flight, now));
     }
 }
 
@@ -166,16 +202,14 @@ impl Drop for Ticket {
     fn drop(&mut self) {
         // Dropping these wakes their tasks, so they outlast the lock.
         let mut admitted = Vec::new();
-        let mut state = lock(&self.gate.0);
-        if !self.has_waited || state.waiting.of(self.issuer).calls.remove(&self.number).is_none() {
-            state.calls -= 1;
-            state.bytes -= self.bytes;
+        let state = &mut *lock(&self.gate.0);
+        let calls = &mut state.lanes.of(self.issuer).calls;
+        if calls.waiting.remove(&self.number).is_none() {
+            calls.bytes_in_flight -= self.bytes;
+            state.in_flight.calls -= 1;
+            state.in_flight.bytes -= self.bytes;
         }
-        while let Some(next) = state.next_waiting()
-            && state.try_admit(next)
-        {
-            admitted.extend(state.waiting.pop(Queue::pop_first));
-        }
+        admitted.extend(std::iter::from_fn(|| state.admit_next()));
     }
 }
 
@@ -198,6 +232,6 @@ mod tests {
         drop(large);
         assert!(admission.try_recv().is_err());
         drop((first, small));
-        assert_eq!(lock(&gate.0).bytes, 0);
+        assert_eq!(lock(&gate.0).in_flight.bytes, 0);
     }
 }

@@ -37,13 +37,13 @@ impl<Q: Default> Lanes<Q> {
         &mut self.0[position]
     }
 
-    /// Returns the first call for which `head` finds one in a lane, which is the call whose turn is next.
+    /// Returns the call whose turn is next. `head` returns the first call of a lane.
     pub(crate) fn peek<'a, T>(&'a self, head: impl Fn(&'a Q) -> Option<T>) -> Option<T> {
         self.0.iter().find_map(|lane| head(&lane.calls))
     }
 
     /// Takes the call whose turn is next. `pop` returns `None` for a lane that has no call ready.
-    pub(crate) fn pop<T>(&mut self, pop: impl Fn(&mut Q) -> Option<T>) -> Option<T> {
+    pub(crate) fn pop<T>(&mut self, mut pop: impl FnMut(&mut Q) -> Option<T>) -> Option<T> {
         let mut lanes = self.0.iter_mut().enumerate();
         let (position, call) = lanes.find_map(|(position, lane)| Some((position, pop(&mut lane.calls)?)))?;
         if position + 1 < self.0.len() {

@@ -19,7 +19,7 @@ const PATIENT: Duration = Duration::from_secs(600);
 /// The time of a costly command.
 const COST_MILLIS: u32 = 40;
 
-/// Starts three voters, of which the first leads and the last has measured the cost of a command.
+/// Starts three voters, of which the first leads. Each has measured the cost of a command.
 async fn start(world: &World, hosts: &[Machine]) -> Result<Vec<Instance>> {
     let nodes = disk_machine::start(world, &hosts[..3]).await?;
     nodes[0].store.take_leadership().await?;
@@ -55,7 +55,6 @@ async fn assert_is_spared(world: &World, culprit: impl Future, call: impl AsyncF
     let mut times = Vec::from_iter(calls.0.iter().map(|call| call.during.end - call.during.start));
     times.sort();
     let ninth_decile = times[times.len() * 9 / 10];
-    eprintln!("P90 {ninth_decile:?}");
     assert!(ninth_decile < 3 * SECOND, "{ninth_decile:?}");
 }
 
