@@ -315,11 +315,11 @@ impl Session {
         if self.full && self.held() <= self.limits.session / 2 { mem::take(&mut self.full) } else { false }
     }
 
-    /// Returns whether the peer has acknowledged all calls and replies. Refusals and cancellations do not
-    /// count, because the end of the session has the same effect.
+    /// Returns whether the peer has acknowledged all calls and replies. Refusals do not count, because the
+    /// refused calls also fail when the session ends. Nor do cancellations, for which no caller waits.
     pub fn is_flushed(&self) -> bool {
         let [calls, replies, _] = &self.outgoing;
-        self.interests_tail.is_all_left_of(calls) && self.refusals.tail.is_all_left_of(replies)
+        self.interests_tail.covers_unacked(calls) && self.refusals.tail.covers_unacked(replies)
     }
 
     /// Returns whether nothing is in flight or open in either direction.

@@ -19,7 +19,7 @@ impl Tail {
     }
 
     /// Returns whether the peer has acknowledged everything in the lane but this tail.
-    pub(super) fn is_all_left_of(&self, lane: &SendBuffer) -> bool {
+    pub(super) fn covers_unacked(&self, lane: &SendBuffer) -> bool {
         lane.held() == 0 || (self.end == lane.end() && self.start <= lane.base())
     }
 }

@@ -54,16 +54,22 @@ impl Replier {
     /// Returns whether the requester is still waiting, as far as this node can tell.
     fn is_awaited(&self) -> bool {
         match &self.to {
-            Some(Requester::Peer(peer, request)) => {
+            Some(Requester::Peer(peer, _)) => {
                 let is_member =
                     self.core.views.view().member(peer.node).is_some_and(|member| member.life() == *peer);
                 is_member
-                    && self.core.interests.get(Some(*peer), *request) != Interest::Cancelled
+                    && !self.is_cancelled()
                     && Instant::from_origin(self.core.runtime.now()) < self.deadline
             }
             Some(Requester::Own(tx)) => !tx.is_closed(),
             None => false,
         }
+    }
+
+    fn is_cancelled(&self) -> bool {
+        self.request().is_some_and(|(peer, request)| {
+            self.core.interests.get(Some(peer), request) == Interest::Cancelled
+        })
     }
 
     /// Returns the requester and the request id, if the request came from another node.
@@ -170,6 +176,13 @@ fn encode_error_message(error: &EncodeError) -> String {
 
 impl Drop for Replier {
     fn drop(&mut self) {
+        if self.to.is_none() {
+            return;
+        }
+        // Only the sender of a displaced straggler reads this reply, and it has to count a miss.
+        if self.is_cancelled() {
+            return self.refuse_now(Outcome::Busy, "");
+        }
         let panicking = std::thread::panicking();
         let text = if panicking {
             "the handler panicked before it replied"

@@ -22,7 +22,7 @@ const MAX_HOLD: Duration = Duration::from_millis(500);
 /// The queries whose events have not arrived yet.
 #[derive(Debug, Default)]
 pub(super) struct HeldQueries {
-    /// Sorted by their last event, and never empty. `Config::engine.requests` bounds their number per origin.
+    /// Sorted by their last event, and never empty. None stays for longer than [`MAX_HOLD`].
     by_origin: SortedMap<Life, VecDeque<(AppliedQuery, Replier)>>,
     /// The time at which all of them get a response.
     flush_at: Duration,

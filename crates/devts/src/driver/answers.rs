@@ -10,7 +10,7 @@ use devts_codec::encode::{Codec, DecodeError, WithCodec};
 use devts_proto::claim::{Claim, TypeEntry};
 use devts_proto::engine::{Call, Outcome};
 use devts_proto::sorted::SortedMap;
-use devts_proto::{Instant, Life, NodeId};
+use devts_proto::{Instant, Life, NodeId, RequestId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -24,6 +24,9 @@ pub(super) struct Answers {
     /// The type index that each member has assigned to each query.
     query_types: SortedMap<Life, Vec<(Topic, u16)>>,
     budget: Budget<NodeId, RATE>,
+    /// The queries that have got their response since the engine's outputs were last drained. A later output
+    /// can still report the cancellation of such a query.
+    pub(super) just_answered: Vec<(Life, RequestId)>,
 }
 
 impl Answers {
@@ -61,6 +64,7 @@ impl Driver {
             None => (Outcome::Busy, Vec::new()),
         };
         self.engine.reply(from, *request, outcome, &answer);
+        self.answers.just_answered.push((from, *request));
         self.engine.consumed(from.node, 0, cost);
         true
     }

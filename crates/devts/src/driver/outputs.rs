@@ -85,6 +85,9 @@ impl Driver {
             self.awaits_dial_back = false;
             self.core.dialled_back(Ok(())); // a failure would have been an output
         }
+        while let Some((from, request)) = self.answers.just_answered.pop() {
+            self.core.interests.remove(Some(from), request);
+        }
         while let Some(peer) = self.calls.overloaded.pop() {
             self.core.report_overload_of(peer);
         }

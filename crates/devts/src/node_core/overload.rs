@@ -51,8 +51,8 @@ impl Overloads {
 impl Core {
     /// Returns whether a request must be refused with `Busy`. An expired one never is, but counts as late.
     ///
-    /// A request that has hardly waited runs even if it was cancelled. A program that takes the first replies
-    /// of several nodes, and drops the other requests, thus still reaches every node that keeps up.
+    /// A peer's request that has hardly waited runs even if it was cancelled. A program that takes the first
+    /// replies of several nodes, and drops the other requests, thus still reaches those that keep up.
     #[inline]
     pub(crate) fn must_refuse(&self, request: DueRequest, now: Instant) -> bool {
         now >= request.times.arrived + MIN_WAIT && self.judge_request(request, now)
@@ -72,7 +72,8 @@ impl Core {
         }
         // A straggler that has to make way counts as late. If that keeps happening, its sender's queue is
         // kept short, and the awaited requests no longer become urgent.
-        let is_in_the_way = interest == Interest::Straggler && Some(request.id) < request.urgent;
+        let is_in_the_way =
+            interest == Interest::Straggler && request.urgent.is_some_and(|urgent| request.id < urgent);
         let timeout = deadline.since(arrived);
         let call = Waiting { waited: if is_in_the_way { timeout } else { now.since(arrived) }, timeout };
         let sender = (request.from.map_or(self.node, |life| life.node), interest);

@@ -192,6 +192,10 @@ impl Item {
         )
     }
 
+    pub(crate) fn is_dropped_own_request(&self) -> bool {
+        matches!(self, Item::OwnCall { request: Some(request), .. } if request.tx.is_closed())
+    }
+
     /// Returns the requests among the item's calls.
     pub(crate) fn requests(&self) -> impl Iterator<Item = (RequestId, RequestTimes)> {
         let (first, more) = match self {

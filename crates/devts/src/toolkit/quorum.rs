@@ -24,8 +24,8 @@ impl Cluster {
     /// The list may include this node, and a node that is listed twice counts once. Nothing is retried.
     ///
     /// The remaining requests continue in the background until their [timeout](RequestQuorum::timeout), so a
-    /// write normally reaches every replica. A node that cannot keep up refuses them before it refuses any
-    /// other request of this node, and one whose outgoing buffer is still full when this call returns is left
+    /// write normally reaches every replica. A node that cannot keep up refuses them in favour of this
+    /// node's other requests, and one whose outgoing buffer is still full when this call returns is left
     /// out. Each request that misses its node is logged and counted in
     /// [`quorum_misses`](crate::stats::NodeCounters::quorum_misses). Your store has to repair such replicas.
     ///

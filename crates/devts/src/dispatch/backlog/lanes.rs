@@ -4,12 +4,11 @@
 //! those whose first item need not wait for an item of another lane:
 //!
 //! * A peer's call or event stays behind all earlier notices, because it may need them to be decoded.
-//! * A peer's call stays behind the earlier events of that peer, and behind the departure of its previous
-//!   process. So that a flood of events fails no request, the call overtakes those events if the peer has an
-//!   [urgent](super::queue) request. Its later calls then do not wait for events either, until the overtaken
-//!   ones have been handled.
-//! * A peer's event stays behind the earlier events of this node.
-//! * A departure stays behind the calls of its process, and [`Item::Stop`] behind everything.
+//! * A peer's call stays behind the earlier events of that peer. So that a flood of events fails no request,
+//!   the call overtakes them if the peer has an [urgent](super::queue) request. Its later calls then do not
+//!   wait for events either, until the overtaken ones have been handled.
+//! * A peer's event stays behind the earlier events of this node, and behind a departure of its own node.
+//! * A departure stays behind all earlier events, and [`Item::Stop`] behind everything.
 //!
 //! An item waits only for older ones, so the oldest item can always run.
 
@@ -30,8 +29,9 @@ enum Lane {
     Events,
     /// Closures, and messages from this node to itself.
     Own,
-    /// The calls of one peer.
-    Calls(NodeId),
+    /// The calls of one peer. Its departure waits here too, where it holds up no other peer, and so do the
+    /// notices about it that follow the departure.
+    Peer(NodeId),
 }
 
 /// The item that was popped last.
@@ -44,11 +44,12 @@ struct Taken {
     urgent_request: Option<RequestId>,
 }
 
-/// The items in [`Lane::Events`] that matter to the calls of one peer.
+/// The newest items of one peer that its later items stay behind.
 #[derive(Clone, Copy, Debug, Default)]
 struct PeerMarks {
-    /// What the peer's next call stays behind.
-    newest: Predecessors,
+    events: Arrival,
+    /// A departure, or a notice that has followed it.
+    departure: Arrival,
     /// The newest events that a call has overtaken.
     overtaken: Arrival,
 }
@@ -97,9 +98,10 @@ impl Lanes {
     pub(super) fn push(&mut self, item: Item) {
         self.last_arrival += 1;
         let lane = self.lane_of(&item);
+        let marks = item.life().map(|life| self.marks(life.node)).unwrap_or_default();
         let behind = match lane {
-            Lane::Calls(peer) => self.marks(peer).newest,
-            Lane::Events => Predecessors { events: self.newest_own_events, departure: 0 },
+            Lane::Peer(_) => Predecessors { events: marks.events, departure: 0 },
+            Lane::Events => Predecessors { events: self.newest_own_events, departure: marks.departure },
             Lane::Notices | Lane::Own => Predecessors::default(),
         };
         self.note_newest(lane, &item);
@@ -115,19 +117,21 @@ impl Lanes {
     }
 
     fn lane_of(&self, item: &Item) -> Lane {
-        match item {
-            Item::Calls { from, .. } | Item::Open { from, .. } => Lane::Calls(from.node),
-            Item::Exchanged | Item::Awaited(_) | Item::CaughtUp { .. } | Item::Stop => Lane::Events,
-            item if item.concerns_events() || item.is_end() => Lane::Events,
-            item if item.is_own() => Lane::Own,
-            // Among the notices, this one would hold up all calls until that departure has had its turn.
-            item if item.life().is_some_and(|life| self.has_departure_of(life.node)) => Lane::Events,
+        match (item, item.life()) {
+            (Item::Exchanged | Item::Awaited(_) | Item::CaughtUp { .. } | Item::Stop, _) => Lane::Events,
+            (Item::Events { .. } | Item::Gap { .. } | Item::Skipped { .. }, _) => Lane::Events,
+            (_, Some(Life { node, .. }))
+                if is_call(item) || is_departure(item) || self.has_departure_of(node) =>
+            {
+                Lane::Peer(node)
+            }
+            _ if item.is_own() => Lane::Own,
             _ => Lane::Notices,
         }
     }
 
     fn has_departure_of(&self, node: NodeId) -> bool {
-        self.has_any_up_to(Lane::Events, self.marks(node).newest.departure)
+        self.has_any_up_to(Lane::Peer(node), self.marks(node).departure)
     }
 
     fn marks(&self, peer: NodeId) -> PeerMarks {
@@ -135,19 +139,14 @@ impl Lanes {
     }
 
     fn note_newest(&mut self, lane: Lane, item: &Item) {
-        if matches!(item, Item::OwnEvents { .. }) {
-            self.newest_own_events = self.last_arrival;
-        } else if lane == Lane::Events
-            && let Some(life) = item.life()
-        {
-            let newest = &mut self.peers.entry(life.node).or_default().newest;
-            match item {
-                Item::Events { .. } | Item::Gap { .. } | Item::Skipped { .. } => {
-                    newest.events = self.last_arrival
-                }
-                // A notice that follows a departure counts as a part of it.
-                _ => newest.departure = self.last_arrival,
+        let arrival = self.last_arrival;
+        match (lane, item.life()) {
+            (Lane::Own, _) if matches!(item, Item::OwnEvents { .. }) => self.newest_own_events = arrival,
+            (Lane::Events, Some(life)) => self.peers.entry(life.node).or_default().events = arrival,
+            (Lane::Peer(node), _) if !is_call(item) => {
+                self.peers.entry(node).or_default().departure = arrival
             }
+            _ => {}
         }
     }
 
@@ -171,13 +170,11 @@ impl Lanes {
     }
 
     fn update_marks(&mut self, lane: Lane, place: Place, popped: &Item) {
-        if departed(popped).is_some() {
-            self.peers
-                .retain(|_, PeerMarks { newest, .. }| newest.events.max(newest.departure) >= place.arrival);
-        } else if let Lane::Calls(peer) = lane
-            && self.has_any_up_to(Lane::Events, place.behind.events)
-            && !self.has_overtaken_events(peer)
-        {
+        let Lane::Peer(peer) = lane else { return };
+        let marks = self.marks(peer);
+        if marks.events.max(marks.departure) <= place.arrival && is_departure(popped) {
+            self.peers.remove(&peer);
+        } else if self.has_any_up_to(Lane::Events, place.behind.events) && !self.has_overtaken_events(peer) {
             self.peers.entry(peer).or_default().overtaken = place.behind.events;
         }
     }
@@ -223,17 +220,20 @@ impl Lanes {
         match lane {
             Lane::Notices | Lane::Own => false,
             _ if self.has_any_up_to(Lane::Notices, *arrival) => true,
-            Lane::Calls(peer) => {
-                let may_overtake = || queue.urgent_request().is_some() || self.has_overtaken_events(peer);
-                self.has_any_up_to(Lane::Events, behind.departure)
-                    || (self.has_any_up_to(Lane::Events, behind.events) && !may_overtake())
+            Lane::Peer(_) if is_departure(item) => self.has_any_up_to(Lane::Events, *arrival),
+            Lane::Peer(peer) => {
+                self.has_any_up_to(Lane::Events, behind.events)
+                    && queue.urgent_request().is_none()
+                    && !self.has_overtaken_events(peer)
             }
             Lane::Events if matches!(item, Item::Stop) => {
                 self.queues.keys().any(|other| self.has_any_up_to(*other, arrival - 1))
             }
             Lane::Events => {
                 self.has_any_up_to(Lane::Own, behind.events)
-                    || departed(item).is_some_and(|life| self.has_calls_before(life, *arrival))
+                    || item
+                        .life()
+                        .is_some_and(|life| self.has_any_up_to(Lane::Peer(life.node), behind.departure))
             }
         }
     }
@@ -245,15 +245,13 @@ impl Lanes {
     fn has_any_up_to(&self, lane: Lane, arrival: Arrival) -> bool {
         self.first_of(lane).is_some_and(|first| first <= arrival)
     }
-
-    /// Returns whether a process, or an earlier one of its node, has calls that arrived before `arrival`.
-    fn has_calls_before(&self, life: Life, arrival: Arrival) -> bool {
-        let first = self.queues.get(&Lane::Calls(life.node)).and_then(|queue| queue.items.front());
-        first.is_some_and(|(place, call)| place.arrival < arrival && call.life() <= Some(life))
-    }
 }
 
-/// Returns the process whose departure the item reports, or whose bookkeeping it drops.
-fn departed(item: &Item) -> Option<Life> {
-    item.life().filter(|_| item.is_end() || matches!(item, Item::Forgotten { .. }))
+fn is_call(item: &Item) -> bool {
+    matches!(item, Item::Calls { .. } | Item::Open { .. })
+}
+
+/// Returns whether the item reports that a process has gone, or drops its bookkeeping.
+fn is_departure(item: &Item) -> bool {
+    item.is_end() || matches!(item, Item::Forgotten { .. })
 }

@@ -10,6 +10,9 @@ use devts_proto::{Instant, RequestId};
 use std::collections::VecDeque;
 use std::time::Duration;
 
+/// In a long queue, one more request is urgent at every turn, and a search takes longer than a quick turn.
+const SEARCH_INTERVAL: Duration = super::IN_ORDER;
+
 /// The position of an item in the arrival order, starting at 1.
 pub(super) type Arrival = u64;
 
@@ -35,7 +38,7 @@ pub(super) struct Queue {
     pub(super) used: Duration,
     /// The newest urgent request at the last search, and its item.
     urgent: Option<(Arrival, RequestId)>,
-    /// No further request is urgent before this time, so the queue is searched once for each at most.
+    /// When the next request becomes urgent.
     next_search: Instant,
 }
 
@@ -68,7 +71,7 @@ impl Queue {
         }
         self.urgent = None;
         self.next_search = Instant::NEVER;
-        for (place, item) in &self.items {
+        for (place, item) in self.items.iter().filter(|(_, item)| !item.is_dropped_own_request()) {
             for (request, times) in item.requests() {
                 if now >= times.deadline || interests.get(item.life(), request) != Interest::Awaited {
                     continue;
@@ -80,5 +83,6 @@ impl Queue {
                 }
             }
         }
+        self.next_search = self.next_search.max(now + SEARCH_INTERVAL);
     }
 }

@@ -174,6 +174,12 @@ fn departure_holds_up_only_the_items_of_its_node() {
 }
 
 #[test]
+fn departure_behind_many_calls_holds_up_no_other_peer() {
+    let items = (1..=100).map(|id| call(1, id)).chain([end(1), events(2, 1), call(2, 1)]);
+    assert_eq!(Rig::split(items).turns(3, |_| IN_ORDER), ["call 1.1", "event 2.1", "call 2.1"]);
+}
+
+#[test]
 fn requeued_remainder_is_not_overtaken() {
     let mut rig = Rig::split([events(1, 1), call(1, 1)]);
     rig.turn(|_| SECOND);

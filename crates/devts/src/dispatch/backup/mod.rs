@@ -12,6 +12,7 @@ use crate::api::reply::Replier;
 use crate::event_set::{EventSet, Gap};
 use crate::message::backup::{BackupRequest, BackupResponse, Position, Report, SavedState};
 use crate::message::event;
+use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
 use devts_proto::NodeId;
 use devts_proto::engine::Outcome;
@@ -26,8 +27,7 @@ type Served = Result<BackupResponse, String>;
 
 #[derive(Default)]
 pub(super) struct Backups {
-    /// Each request has an `Item::Backup` in the mailbox. `Config::engine.requests` bounds their number per
-    /// peer.
+    /// Each request has an `Item::Backup` in the mailbox, which no later call overtakes.
     requests: VecDeque<(BackupRequest, Replier)>,
     transfers: Transfers,
     /// Whether the node has applied a state, or has run a handler.
@@ -142,6 +142,10 @@ impl Dispatch {
         let core = self.core.clone();
         let transfers = self.backups.transfers.clone();
         let requester = self.requester(&replier);
+        // A deferred request still counts against a limit once it is cancelled.
+        if let Some((to, request)) = replier.request() {
+            self.core.command(Command::Deferred { to, request });
+        }
         self.core.tasks.spawn(async move {
             let describe = move |(state, schema)| {
                 SavedState { schema, missing_events, positions, gaps }.append_to(state)
