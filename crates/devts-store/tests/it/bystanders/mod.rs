@@ -24,25 +24,62 @@ fn search(kind: Kind) {
     });
 }
 
-macro_rules! searches {
-    ($($name:ident: $kind:ident,)*) => {$(
-        #[test]
-        #[ignore = "slow"]
-        fn $name() {
-            search(Kind::$kind);
-        }
-    )*};
+#[test]
+#[ignore = "slow"]
+fn flood_of_requests_spares_other_instances() {
+    search(Kind::RequestFlood);
 }
 
-searches! {
-    flood_of_requests_spares_other_instances: RequestFlood,
-    flood_of_commands_spares_other_instances: CommandFlood,
-    flood_of_reads_spares_other_instances: ReadFlood,
-    import_by_requests_spares_other_instances: RequestImport,
-    import_by_commands_spares_other_instances: CommandImport,
-    dropped_long_polls_spare_other_calls: DroppedPolls,
-    dropped_store_calls_spare_other_calls: DroppedStoreCalls,
-    stragglers_of_quorum_writes_spare_other_calls: QuorumWrites,
-    paused_readers_spare_other_calls_and_channels: PausedReaders,
-    idle_waiters_spare_other_calls: IdleWaiters,
+#[test]
+#[ignore = "slow"]
+fn flood_of_commands_spares_other_instances() {
+    search(Kind::CommandFlood);
+}
+
+#[test]
+#[ignore = "slow"]
+fn flood_of_reads_spares_other_instances() {
+    search(Kind::ReadFlood);
+}
+
+#[test]
+#[ignore = "slow"]
+fn import_by_requests_spares_other_instances() {
+    search(Kind::RequestImport);
+}
+
+#[test]
+#[ignore = "slow"]
+fn import_by_commands_spares_other_instances() {
+    search(Kind::CommandImport);
+}
+
+#[test]
+#[ignore = "slow"]
+fn dropped_long_polls_spare_other_calls() {
+    search(Kind::DroppedPolls);
+}
+
+#[test]
+#[ignore = "slow"]
+fn dropped_store_calls_spare_other_calls() {
+    search(Kind::DroppedStoreCalls);
+}
+
+#[test]
+#[ignore = "slow"]
+fn stragglers_of_quorum_writes_spare_other_calls() {
+    search(Kind::QuorumWrites);
+}
+
+#[test]
+#[ignore = "slow"]
+fn paused_readers_spare_other_calls_and_channels() {
+    search(Kind::PausedReaders);
+}
+
+#[test]
+#[ignore = "slow"]
+fn idle_waiters_spare_other_calls() {
+    search(Kind::IdleWaiters);
 }

@@ -1,6 +1,5 @@
 //! The child processes of the rig: a server, and its callers.
 
-use devts::errors::RequestError;
 use devts::{Cluster, Context, Deferred, Error, Event, Node, NodeId, Reply, Result};
 use devts_examples::say;
 use futures_util::future::{Either, join, join_all, select};
@@ -132,14 +131,14 @@ async fn call(address: &str, noise: Noise, quiet: u32) -> Result {
     say(format_args!("{} of {quiet} {VERDICT}, nine tenths of them within {most:.0?}", times.len()));
     // Either side closes the connection if it sees a violation of the protocol.
     match node.counted().engine.links_up - links {
-        0 => Ok(results.into_iter().try_for_each(|result| result.map(drop))?),
+        0 => results.into_iter().try_for_each(|result| result.map(drop)),
         more => Err(Error::msg(format!("it has reconnected {more} times"))),
     }
 }
 
 /// Sends five quiet requests a second, and returns the time that each has taken. A caller without any makes
 /// its noise until it is killed.
-async fn ask(node: &Cluster, server: NodeId, quiet: u32) -> Vec<Result<Duration, RequestError>> {
+async fn ask(node: &Cluster, server: NodeId, quiet: u32) -> Vec<Result<Duration>> {
     if quiet == 0 {
         node.sleep(5 * SECOND).await;
         say(format_args!("{STARTED}"));
@@ -148,7 +147,8 @@ async fn ask(node: &Cluster, server: NodeId, quiet: u32) -> Vec<Result<Duration,
     let timed = async |number| {
         node.sleep(SECOND * number / 5).await;
         let start = node.now();
-        node.request(server, Price).await.map(|()| node.now() - start)
+        node.request(server, Price).await?;
+        Ok(node.now() - start)
     };
     join_all((0..quiet).map(timed)).await
 }
