@@ -8,7 +8,7 @@ use std::time::Duration;
 const MAX: usize = 8 << 20;
 /// Below this size, a long latency has another cause, such as the distance or a slow command.
 const MIN: usize = 512 << 10;
-/// A longer timeout earns no more, because the calls of all nodes wait for the same disks. This is the default.
+/// The default timeout. A longer one earns no more, because the calls of all nodes wait for the same disks.
 const MAX_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug)]

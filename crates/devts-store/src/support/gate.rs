@@ -222,6 +222,16 @@ mod tests {
     }
 
     #[test]
+    fn client_uses_its_share_of_the_bytes_although_another_issuer_has_taken_all() {
+        let gate = Arc::new(Gate::default());
+        let client = Issuer::Client(devts::NodeId::new(1).unwrap());
+        let own = [8 << 20, 1].map(|bytes| gate.enqueue(Issuer::ThisNode, call(bytes)).0);
+        let of_client = [1 << 20, 3 << 20, 1].map(|bytes| gate.enqueue(client, call(bytes)).0);
+        assert_eq!(own.each_ref().map(|ticket| ticket.has_waited), [false, true]);
+        assert_eq!(of_client.each_ref().map(|ticket| ticket.has_waited), [false, false, true]);
+    }
+
+    #[test]
     fn calls_pass_in_order_and_cancelled_ones_keep_no_capacity() {
         let gate = Arc::new(Gate::default());
         let (first, _) = gate.enqueue(Issuer::ThisNode, call(4 << 20));

@@ -222,8 +222,8 @@ impl Writers {
         outcome
     }
 
-    /// Releases the callers that have stopped waiting. They would otherwise stay while nothing is applied, and
-    /// a request would keep its place among the open requests of its sender.
+    /// Releases the callers that have stopped waiting. They would otherwise stay while nothing is applied,
+    /// and a request would keep its place among the open requests of its sender.
     pub(crate) fn tick(&mut self) {
         self.prune_tasks();
         for writer in self.waiting.values_mut() {

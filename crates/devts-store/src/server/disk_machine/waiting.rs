@@ -49,7 +49,7 @@ impl Worker {
         self.jobs.is_idle() && self.is_backlog_awaited()
     }
 
-    /// Wakes the callers whose command the machine has applied, and fails those whose command will never come.
+    /// Wakes the callers whose command the machine has applied, and fails those that wait in vain.
     pub(super) fn wake_waiters(&self, member: &Member) {
         let Some(first) = self.waiters.first() else { return };
         if member.known.has_yielded_for_good() {

@@ -73,7 +73,7 @@ impl Downloads {
         });
     }
 
-    /// Chooses a download that has sent its last piece, or else the oldest of the client that would have the most.
+    /// Chooses a download that has sent its last piece, or else the oldest of the client with the most.
     fn position_to_abort(&self, new_client: NodeId) -> usize {
         let clients = || self.0.iter().map(|download| download.client).chain([new_client]);
         let count = |client| clients().filter(|other| *other == client).count();

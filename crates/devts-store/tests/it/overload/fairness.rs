@@ -167,7 +167,7 @@ fn import_of_small_writes_at_the_leader_spares_the_other_replicas() {
 #[ignore = "slow"]
 fn import_of_large_writes_spares_clients_and_the_other_replicas() {
     with_hosts(8, async |world, hosts| {
-        let nodes = start_map(hosts, 2).await?;
+        let nodes = start_map(hosts, 1).await?;
         let client = remote::connect(&hosts[3]).await?;
         let patient = nodes[0].store.within(PATIENT);
         let value = vec![0; 100_000];
