@@ -41,6 +41,9 @@ pub(crate) struct EventQueue {
     /// that comparisons are cheap.
     heap: BinaryHeap<Reverse<(u128, Event)>>,
     count: u32,
+    /// The length of the heap at which the cancelled timers are removed. It is twice what the last removal
+    /// left, so the amortized cost of a timer is constant.
+    prune_at: usize,
     timers: Vec<Timer>,
     free: Vec<u32>,
 }
@@ -66,6 +69,9 @@ impl EventQueue {
 
     /// Starts a timer and returns its slot and generation.
     pub(crate) fn arm(&mut self, at: Nanos, tie: u32, waker: Waker) -> (u32, u32) {
+        if self.heap.len() >= self.prune_at {
+            self.prune();
+        }
         let slot = self.free.pop().unwrap_or_else(|| {
             self.timers.push(Timer::default());
             u32::try_from(self.timers.len() - 1).expect("the timer count fits in a u32")
@@ -77,6 +83,15 @@ impl EventQueue {
             self.put(at, tie, Event::Timer { slot, generation });
         }
         (slot, generation)
+    }
+
+    /// Removes the cancelled timers. Each call with a long timeout would otherwise hold memory until then.
+    fn prune(&mut self) {
+        self.heap.retain(|Reverse((_, due))| match *due {
+            Event::Timer { slot, generation } => self.timers[slot as usize].generation == generation,
+            _ => true,
+        });
+        self.prune_at = 2 * self.heap.len();
     }
 
     /// Replaces a timer's waker and returns the old waker, which the caller must drop after releasing the
@@ -124,6 +139,20 @@ mod tests {
         }
         assert_eq!(order, [2, 3, 1]);
         assert_eq!(events.next_at(), Some(7));
+    }
+
+    #[test]
+    fn cancelled_timers_do_not_pile_up_until_they_are_due() {
+        let mut events = EventQueue::default();
+        let (slot, generation) = events.arm(3, 0, Waker::noop().clone());
+        events.put(4, 0, Event::Resume(0));
+        for _ in 0..1000 {
+            let (slot, generation) = events.arm(5, 0, Waker::noop().clone());
+            events.disarm(slot, generation);
+        }
+        assert!(events.heap.len() < 10, "{}", events.heap.len());
+        assert_eq!(events.pop(4), Some(Event::Timer { slot, generation }));
+        assert_eq!(events.pop(4), Some(Event::Resume(0)));
     }
 
     #[test]
