@@ -99,8 +99,8 @@ pub(crate) const UNKNOWN_QUERY: StoreError =
     StoreError::Invalid { text: "the state machine does not know this query" };
 
 /// The phrase that marks an error as "definitely not applied". [`RemoteStore`](super::RemoteStore) looks for
-/// it in a `StoreError` that a program has formatted itself, so it is the one part of these messages that must
-/// never change.
+/// it in a `StoreError` that a program has formatted itself, so it is the one part of these messages that
+/// must never change.
 pub(crate) const NOT_APPLIED_PHRASE: &str = "nothing has happened";
 
 impl fmt::Display for StoreError {

@@ -55,8 +55,8 @@ pub struct Omitted {
 impl Backups {
     /// Checks a backup file of any size, without loading it into memory.
     ///
-    /// The result keeps reading from `file`, which must not change meanwhile. [`take_into`](Backups::take_into)
-    /// has an example.
+    /// The result keeps reading from `file`, which must not change meanwhile.
+    /// [`take_into`](Backups::take_into) has an example.
     ///
     /// # Errors
     ///
@@ -102,8 +102,8 @@ impl Backup {
     ///
     /// # Panics
     ///
-    /// This method is meant for a backup in memory. For one that is [in a file](Backups::take_into), it blocks
-    /// while it reads the whole file, and panics if that fails.
+    /// This method is meant for a backup in memory. For one that is [in a file](Backups::take_into), it
+    /// blocks while it reads the whole file, and panics if that fails.
     pub fn into_bytes(self) -> Bytes {
         self.archive.into_bytes().expect("cannot read the backup file")
     }

@@ -104,8 +104,8 @@ impl Backups {
     ///
     /// # Errors
     ///
-    /// Fails if a store without a leader has no surviving replica, or fewer running nodes than it expects. Also
-    /// fails if the files of a disk machine have commands that no surviving Raft log has.
+    /// Fails if a store without a leader has no surviving replica, or fewer running nodes than it expects.
+    /// Also fails if the files of a disk machine have commands that no surviving Raft log has.
     pub async fn plan_recovery(&self) -> Result<Vec<Recovery>, BackupError> {
         let kinds = self.store_kinds();
         if kinds.is_empty() {

@@ -85,7 +85,8 @@ impl Backups {
         self.take_all(true, None).await
     }
 
-    /// Like [`take`](Backups::take), but streams the backup into a file, so a store may be larger than memory.
+    /// Like [`take`](Backups::take), but streams the backup into a file, so a store may be larger than
+    /// memory.
     ///
     /// `file` must be open for reading and writing. It is overwritten, and fsynced at the end.
     ///

@@ -51,8 +51,8 @@ impl Replica {
     /// Returns whether a candidate whose log ends at `last` should leave the election to another replica. A
     /// campaign that cannot succeed would still raise the term, and take votes from one that can.
     ///
-    /// A voter with a more recent log is such a replica, if it has a quorum. A replica without a vote can tell
-    /// only whether the candidate is missing committed entries.
+    /// A voter with a more recent log is such a replica, if it has a quorum. A replica without a vote can
+    /// tell only whether the candidate is missing committed entries.
     pub(crate) fn knows_better_candidate(&self, last: Position, is_present: impl Fn(DiskId) -> bool) -> bool {
         last < self.required_of_candidate() && (!self.is_voter(self.me()) || self.is_quorum(is_present))
     }

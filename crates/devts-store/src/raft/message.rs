@@ -182,8 +182,8 @@ pub(crate) struct LeadershipQuery;
 #[event("raft-store.follows", reply = bool, background)]
 pub(crate) struct FollowerQuery;
 
-/// Queries whether a voter knows a better candidate than one whose log ends at `last`. The sender then defers,
-/// because it is behind, or its own disk has lost data or is an old copy.
+/// Queries whether a voter knows a better candidate than one whose log ends at `last`. The sender then
+/// defers, because it is behind, or its own disk has lost data or is an old copy.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.further", reply = bool, background)]
 pub(crate) struct NewerLogQuery {

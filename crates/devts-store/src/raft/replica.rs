@@ -434,7 +434,8 @@ impl Replica {
 
     /// Proposes a configuration change. Returns `false` if it cannot start now.
     ///
-    /// The previous change of voters must be [committed](Replica::are_voters_stable), which the core does not check.
+    /// The previous change of voters must be [committed](Replica::are_voters_stable), which the core does not
+    /// check.
     pub(crate) fn propose_config(&mut self, voters: &Configuration) -> bool {
         self.drain();
         let begun = !self.raft.propose_config(to_config(voters)).is_invalid();

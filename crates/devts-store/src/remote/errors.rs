@@ -1,4 +1,5 @@
-//! Interprets the errors of a [`RemoteStore`](super::RemoteStore)'s requests, and converts them for its caller.
+//! Interprets the errors of a [`RemoteStore`](super::RemoteStore)'s requests, and converts them for its
+//! caller.
 
 use crate::compat::frozen_texts;
 use crate::error::{STOPPING, StoreError, UNKNOWN_QUERY};

@@ -5,7 +5,8 @@
 //! the commands in progress and later deletions. As the free space shrinks:
 //!
 //! 1. The leader lets fewer commands be in progress, so that they fit.
-//! 2. From twice the reserve, the node is *near* it. It gives up its retained log, and keeps its journal small.
+//! 2. From twice the reserve, the node is *near* it. It gives up its retained log, and keeps its journal
+//!    small.
 //! 3. At the reserve, the node is *short* of space. Once the voters that are not short form no quorum, the
 //!    store takes only the writes that remove data.
 //! 4. If a write fails nevertheless, the node's space is *exhausted*.

@@ -150,7 +150,8 @@ impl Member {
 
     /// Describes a committed command that has stopped the store, because most voters have no space for it.
     ///
-    /// Only an operator may skip it, because a replica that is away, or has a larger volume, may have applied it.
+    /// Only an operator may skip it, because a replica that is away, or has a larger volume, may have applied
+    /// it.
     pub(super) fn oversized_command(&self, common: &Common, now: Duration) -> Option<String> {
         let CommandName { id, index } =
             common.host.oversized_command().filter(|_| self.is_quorum_exhausted(common, now))?;

@@ -80,7 +80,8 @@ fn handover_completes_after_its_link_was_reset_and_stalled() {
 }
 
 /// The other voter that leaves is closer to the leader than the spares, so it has the longest log of all that
-/// can campaign. Without the third voter, it needs the vote of the old leader, for which it is no longer a voter.
+/// can campaign. Without the third voter, it needs the vote of the old leader, for which it is no longer a
+/// voter.
 #[test]
 fn voters_that_stop_together_under_load_and_lose_their_leader_elect_another_one() {
     with_hosts(1, async |world, hosts| {

@@ -1,5 +1,5 @@
-//! Tests that a `RemoteStore` recognizes the errors that the nodes of a release send, whatever their wording is
-//! today. The texts in this file are copied from the releases, and must not change.
+//! Tests that a `RemoteStore` recognizes the errors that the nodes of a release send, whatever their wording
+//! is today. The texts in this file are copied from the releases, and must not change.
 
 use crate::hosts::{SECOND, with_hosts};
 use bytes::Bytes;

@@ -1,9 +1,9 @@
 //! A randomized search for a store that has a quorum and gets no leader.
 //!
 //! Leaders change any one to three voters into any others. They are often cut off from some hosts right after
-//! they have appended a configuration or won an election, and then lose power. After each power loss, copies of
-//! the disks are restarted, and must [elect a leader](crate::raft::liveness) if they are a quorum. At the end,
-//! the running replicas must do the same, with whatever they have in memory.
+//! they have appended a configuration or won an election, and then lose power. After each power loss, copies
+//! of the disks are restarted, and must [elect a leader](crate::raft::liveness) if they are a quorum. At the
+//! end, the running replicas must do the same, with whatever they have in memory.
 
 use super::{World, write};
 use crate::from_seeds::from_seeds;

@@ -9,14 +9,15 @@
 //!
 //! So a replica without a vote requires of a candidate only the entries that it knows to be committed.
 //!
-//! That is safe. Take the first commit that a candidate is missing, and the last configuration that was committed
-//! before it. The quorum of that commit and the quorum of the election both include a majority of that
-//! configuration's voters, or of its new voters if it is joint. So they share such a voter, which has the entry.
+//! That is safe. Take the first commit that a candidate is missing, and the last configuration that was
+//! committed before it. The quorum of that commit and the quorum of the election both include a majority of
+//! that configuration's voters, or of its new voters if it is joint. So they share such a voter, which has
+//! the entry.
 //!
 //! * If it is still a voter, it compares whole logs, and refuses.
 //! * Otherwise it has a later final configuration, which proves that the joint one before it is committed. It
-//!   refuses unless the candidate has that joint configuration. In that case the commit was made under the joint
-//!   configuration too, and the argument repeats with one of its new voters.
+//!   refuses unless the candidate has that joint configuration. In that case the commit was made under the
+//!   joint configuration too, and the argument repeats with one of its new voters.
 
 use super::Replica;
 use crate::raft::quorum::is_quorum_of;
@@ -31,24 +32,26 @@ impl Replica {
 
     /// Returns whether a request for this replica's vote is dropped, together with its term.
     ///
-    /// A removed voter is not sent the entry that removes it, and keeps campaigning. Its term would depose the
-    /// leader, including one that is still committing its own removal.
+    /// A removed voter is not sent the entry that removes it, and keeps campaigning. Its term would depose
+    /// the leader, including one that is still committing its own removal.
     pub(super) fn ignores_candidate(&self, candidate: DiskId, last: Position) -> bool {
         let required = if self.is_leader() { self.last() } else { self.required_of_candidate() };
         !self.is_voter(candidate) && last < required
     }
 
-    /// Returns the end of a candidate's log as the core is told it. The core compares whole logs, so a log that
-    /// suffices must not appear shorter than this replica's.
+    /// Returns the end of a candidate's log as the core is told it. The core compares whole logs, so a log
+    /// that suffices must not appear shorter than this replica's.
     pub(super) fn log_end_for_core(&self, last: Position) -> Position {
         if last >= self.required_of_candidate() { last.max(self.last()) } else { last }
     }
 
-    /// Returns an index that is known to be committed, and that covers the last completed joint configuration.
+    /// Returns an index that is known to be committed, and that covers the last completed joint
+    /// configuration.
     ///
     /// The commit index can be behind after a restart. But the leader that appended a final configuration had
-    /// committed the joint one, and the first entry of its own term. This function returns the later of the two:
-    /// a log can be more recent than an entry of an earlier term without having it (figure 8 of the Raft paper).
+    /// committed the joint one, and the first entry of its own term. This function returns the later of the
+    /// two: a log can be more recent than an entry of an earlier term without having it (figure 8 of the Raft
+    /// paper).
     fn last_known_commit(&self) -> u64 {
         let committed = self.progress().index;
         let is_joint = |index| self.config_at(index).is_some_and(ClusterConfig::is_joint_consensus);

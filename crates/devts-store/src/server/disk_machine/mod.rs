@@ -7,15 +7,16 @@
 //! * The base advances only to a position that the machine has synced.
 //! * A snapshot is installed in the machine, durably, before the replica gets its map. So a node acknowledges
 //!   no entry whose data it does not have.
-//! * Files leave the node only if they follow its Raft log, and their receiver verifies them. See [`history`].
+//! * Files leave the node only if they follow its Raft log, and their receiver verifies them. See
+//!   [`history`].
 //! * The founder prepares its files before it creates the store.
 //!
 //! Files that are ahead of the replica are ordinary, for example after a crash during an installation. The
 //! commands that they already contain are skipped. Files that are not usable were deleted or replaced, or
 //! have lost synced data, and `repair` fetches a snapshot for them.
 //!
-//! [`rules::files`](crate::rules::files) has the decisions, and [`invariants`] checks their result. The rest of
-//! the server reaches this module through its [`Host`](super::host::Host).
+//! [`rules::files`](crate::rules::files) has the decisions, and [`invariants`] checks their result. The rest
+//! of the server reaches this module through its [`Host`](super::host::Host).
 
 mod applying;
 mod backpressure;

@@ -259,8 +259,8 @@ fn check(
     Ok(data.image.filter(|_| needs_image))
 }
 
-/// The new journal starts with the whole map, while the upload and the previous journal still exist. A node that
-/// ran out of space then would already have given up its replica.
+/// The new journal starts with the whole map, while the upload and the previous journal still exist. A node
+/// that ran out of space then would already have given up its replica.
 fn check_space(map: &Map, disk: &dyn Disk) -> Result<(), String> {
     let needed = map.stored_len() as u64;
     let Some(space) = disk.space().filter(|space| space.available < needed) else { return Ok(()) };
