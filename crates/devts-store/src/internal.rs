@@ -8,6 +8,7 @@ pub use crate::disk_machine::engine::Trial;
 pub use crate::remote::download::Download;
 pub use crate::remote::lead::LeadRequest;
 pub use crate::remote::machine::{MachineCallError, call_machine};
+pub use crate::remote::route::Effect;
 pub use crate::server::restore::replace::{Condition, Replace};
 pub use crate::server::restore::survey::{Survey, SurveyRequest};
 pub use crate::server::restore::upload::{CheckUpload, Upload};

@@ -85,8 +85,14 @@ fn no_file_imports_from_a_higher_layer() {
 fn queue_imports_only_the_public_api_of_the_store() {
     // These know nothing of a store, except for `urgent`, which only matters during an overload, and
     // `call_machine`, which is `RemoteStore::apply` or `query` with an error that need not be parsed.
-    let helpers =
-        ["attempt::", "escape_controls", "hash::", "sync::", "urgent;", "{MachineCallError, call_machine};"];
+    let helpers = [
+        "attempt::",
+        "escape_controls",
+        "hash::",
+        "sync::",
+        "urgent;",
+        "{Effect, MachineCallError, call_machine};",
+    ];
     for source in sources(&[]).iter().filter(|source| source.module[0] == "queue") {
         let is_helper = |import: &str| helpers.iter().any(|helper| import.starts_with(helper));
         assert!(source.code.split("::internal::").skip(1).all(is_helper), "{:?}", source.module);

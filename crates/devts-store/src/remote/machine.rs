@@ -84,7 +84,7 @@ impl RemoteStore {
     /// # Ok(()) }
     /// ```
     pub async fn apply(&self, machine: &str, command: Bytes) -> Result<Bytes, RequestError> {
-        self.request_machine(machine, true, command).await.map_err(for_caller)
+        self.request_machine(machine, Effect::Write, command).await.map_err(for_caller)
     }
 
     /// Returns the response of [`Machine::query`](crate::Machine::query) of the state machine with
@@ -96,24 +96,24 @@ impl RemoteStore {
     /// # Ok(()) }
     /// ```
     pub async fn query(&self, machine: &str, query: Bytes) -> Result<Bytes, RequestError> {
-        self.request_machine(machine, false, query).await.map_err(for_caller)
+        self.request_machine(machine, Effect::Read, query).await.map_err(for_caller)
     }
 
     #[inline(never)]
     fn request_machine<'a>(
         &'a self,
         name: &'a str,
-        is_command: bool,
+        effect: Effect,
         payload: Bytes,
     ) -> ErasedFuture<'a, Result<Bytes, RequestError>> {
         ErasedFuture::new(async move {
             let request = |timeout_millis| MachineRequest {
                 name: name.into(),
-                is_command,
+                is_command: effect == Effect::Write,
                 payload: payload.clone(),
                 timeout_millis,
             };
-            self.exchange(if is_command { Effect::Write } else { Effect::Read }, payload.len(), request).await
+            self.exchange(effect, payload.len(), request).await
         })
     }
 }
@@ -135,10 +135,10 @@ pub enum MachineCallError {
 pub async fn call_machine(
     store: &RemoteStore,
     machine: &str,
-    is_command: bool,
+    effect: Effect,
     payload: Bytes,
 ) -> Result<Bytes, MachineCallError> {
-    let result = store.request_machine(machine, is_command, payload).await;
+    let result = store.request_machine(machine, effect, payload).await;
     result.map_err(|error| match (sent_error(&error), &error) {
         (Some(StoreError::NotYet { node }), _) => MachineCallError::Outdated(node),
         (_, RequestError::Remote { to, .. }) if is_outdated(&error) => MachineCallError::Outdated(*to),

@@ -10,7 +10,7 @@ pub(crate) mod handlers;
 pub(crate) mod lead;
 pub(crate) mod machine;
 mod refusals;
-mod route;
+pub(crate) mod route;
 mod serving;
 
 use crate::compat::frozen_texts;

@@ -32,9 +32,11 @@ pub(super) enum Route {
 }
 
 /// Whether a request may be sent again after its response was lost.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Effect {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// It changes nothing, so it may.
     Read,
+    /// It may have been applied, so it must not.
     Write,
 }
 

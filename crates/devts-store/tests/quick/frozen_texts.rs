@@ -6,7 +6,7 @@ use bytes::Bytes;
 use devts::errors::RequestError;
 use devts::sim::{Machine as Host, World};
 use devts::{Error, Event, Node, NodeId, Result};
-use devts_store::internal::{MachineCallError, call_machine};
+use devts_store::internal::{Effect, MachineCallError, call_machine};
 use devts_store::{RemoteStore, Status, StoreError};
 use serde::{Deserialize, Serialize};
 
@@ -148,7 +148,7 @@ fn node_that_needs_an_upgrade_is_identified() {
     for (text, named) in [(NOT_YET, NodeId::new(255)), (UNKNOWN_QUERY, None)] {
         with_hosts(1, async |world, hosts| {
             let clients = start(world, hosts, text).await?;
-            let result = call_machine(&clients.of_failing_node, "machine", false, Bytes::new()).await;
+            let result = call_machine(&clients.of_failing_node, "machine", Effect::Read, Bytes::new()).await;
             assert_eq!(result, Err(MachineCallError::Outdated(named.unwrap_or(clients.failing_node))));
             Ok(())
         });

@@ -13,7 +13,7 @@ use devts::Cluster;
 use devts::codecs::Codec;
 use devts::errors::RequestError;
 use devts::toolkit::to_cbor_unchecked;
-use devts_store::internal::{MachineCallError, call_machine};
+use devts_store::internal::{Effect, MachineCallError, call_machine};
 use devts_store::{Machine, RemoteStore, StoreError, StoreHandle};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -48,7 +48,8 @@ impl Target {
                 Ok(store.read_local(move |queues| queues.usage_with_lane(&queue, lane)).await?)
             }
             Access::Remote(store) => {
-                let response = call_remotely(store, false, encode(&Query::Usage { queue, lane })).await?;
+                let response =
+                    call_remotely(store, Effect::Read, encode(&Query::Usage { queue, lane })).await?;
                 Codec::Cbor.decode(&response).map_err(|error| unreadable(error, false))
             }
         }
@@ -87,15 +88,15 @@ fn encode(message: &(impl Serialize + DeserializeOwned)) -> Bytes {
 }
 
 async fn apply_remotely(store: &RemoteStore, operation: &Operation) -> Result<Bytes, QueueError> {
-    call_remotely(store, true, encode(operation)).await
+    call_remotely(store, Effect::Write, encode(operation)).await
 }
 
-async fn call_remotely(store: &RemoteStore, is_command: bool, payload: Bytes) -> Result<Bytes, QueueError> {
-    call_machine(store, Queues::NAME, is_command, payload).await.map_err(|error| match error {
+async fn call_remotely(store: &RemoteStore, effect: Effect, payload: Bytes) -> Result<Bytes, QueueError> {
+    call_machine(store, Queues::NAME, effect, payload).await.map_err(|error| match error {
         MachineCallError::Outdated(node) => QueueError::Store(StoreError::NotYet { node }),
         MachineCallError::Other(RequestError::Busy { .. }) => QueueError::Store(StoreError::Busy),
         MachineCallError::Other(error) => {
-            let may_be_queued = is_command && RemoteStore::may_have_happened(&error);
+            let may_be_queued = effect == Effect::Write && RemoteStore::may_have_happened(&error);
             QueueError::Remote { reason: error.to_string(), may_be_queued }
         }
     })
