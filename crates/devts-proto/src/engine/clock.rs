@@ -357,7 +357,7 @@ mod tests {
                     2 => engine.env.simulate_frame_from(peer),
                     3 => {
                         let args = RequestArgs::new(0, b"", time);
-                        prop_assert!(engine.rpc.request(&mut engine.env, peer.node, args).is_ok());
+                        prop_assert!(engine.rpc.request(&mut engine.env, peer.node, args, false).is_ok());
                     }
                     _ => {
                         let now = engine.env.now;

@@ -230,7 +230,20 @@ impl Engine {
         args: RequestArgs<'_>,
     ) -> Result<RequestId, CallError> {
         self.set_now(now);
-        self.rpc.request(&mut self.env, to, args)
+        self.rpc.request(&mut self.env, to, args, false)
+    }
+
+    /// Like [`Engine::request`], for a request that may be [left behind](Engine::leave_behind). Not part of
+    /// the public API.
+    #[doc(hidden)]
+    pub fn request_of_quorum(
+        &mut self,
+        now: Instant,
+        to: NodeId,
+        args: RequestArgs<'_>,
+    ) -> Result<RequestId, CallError> {
+        self.set_now(now);
+        self.rpc.request(&mut self.env, to, args, true)
     }
 
     /// Cancels a request, so that no `Reply` is output for it. The peer frees the request's slot.

@@ -35,11 +35,25 @@ impl Session {
         body: &[u8],
         timeout: Duration,
     ) -> Result<RequestId, CallError> {
+        self.request_for(now, (ty, body), timeout, false)
+    }
+
+    /// Like [`Session::request`]. With `is_of_quorum`, the caller may not need the reply.
+    #[inline]
+    pub(crate) fn request_for(
+        &mut self,
+        now: Instant,
+        (ty, body): (u16, &[u8]),
+        timeout: Duration,
+        is_of_quorum: bool,
+    ) -> Result<RequestId, CallError> {
         let lane = &self.outgoing[Lane::Calls as usize];
         if lane.first_unsent() == lane.end() {
             self.sent_requests.on_empty_lane(now);
         }
-        let len = message::put_request(&mut self.scratch, self.sent_requests.next_id(), ty, timeout) as u64;
+        let id = self.sent_requests.next_id();
+        let len = message::put_request(&mut self.scratch, id, ty, timeout, is_of_quorum && self.has_interests)
+            as u64;
         self.push_call(body)?;
         // Remember where the timeout field is, so that it can be lowered while the request is unsent.
         let fields_end = self.outgoing[Lane::Calls as usize].end() - body.len() as u64;

@@ -12,6 +12,7 @@
 //! | calls | 7 | channel failure | channel, the handler's error |
 //! | calls | 8 | request cancelled | request id |
 //! | calls | 9 | request is a straggler | request id |
+//! | calls | 10 | request of a quorum, which may become a straggler | those of a request |
 //! | replies | 16 | reply | request id, outcome u8, body |
 //! | replies | 17 | probe | initiator (life), its wait, request id |
 //! | replies | 18 | channel credit | channel, limit |
@@ -45,7 +46,7 @@ pub(crate) const MAX_BODYLESS_MESSAGE: usize = 1 << 20;
 #[derive(Debug)]
 pub(super) enum Message {
     Send { ty: u16, body: Bytes },
-    Request { id: RequestId, ty: u16, remaining: Duration, body: Bytes },
+    Request { id: RequestId, ty: u16, remaining: Duration, is_of_quorum: bool, body: Bytes },
     Interest { id: RequestId, interest: Interest },
     Open { channel: ChannelId, ty: u16, window: u64, body: Bytes },
     ChannelData { channel: ChannelId, body: Bytes },
@@ -81,11 +82,11 @@ impl Message {
 fn read_call(tag: u8, mut reader: Reader) -> Result<Message, CodecError> {
     Ok(match tag {
         0 => Message::Send { ty: reader.u16()?, body: reader.rest() },
-        1 => {
+        1 | 10 => {
             let id = RequestId(reader.varint()?);
             let ty = reader.u16()?;
             let remaining = Duration::from_micros(reader.varint()?);
-            Message::Request { id, ty, remaining, body: reader.rest() }
+            Message::Request { id, ty, remaining, is_of_quorum: tag == 10, body: reader.rest() }
         }
         2 => {
             let channel = channel(&mut reader)?;
@@ -216,8 +217,14 @@ pub(super) fn put_send(out: &mut Vec<u8>, ty: u16) {
 }
 
 /// Writes a request header, and returns the encoded length of its last field, the remaining time.
-pub(super) fn put_request(out: &mut Vec<u8>, id: RequestId, ty: u16, remaining: Duration) -> usize {
-    put_tag(out, 1, id.0);
+pub(super) fn put_request(
+    out: &mut Vec<u8>,
+    id: RequestId,
+    ty: u16,
+    remaining: Duration,
+    is_of_quorum: bool,
+) -> usize {
+    put_tag(out, if is_of_quorum { 10 } else { 1 }, id.0);
     put_ty(out, ty);
     let before = out.len();
     put_varint(out, u64::try_from(remaining.as_micros()).unwrap_or(u64::MAX));

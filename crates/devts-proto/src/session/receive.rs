@@ -189,13 +189,14 @@ impl Session {
         match message {
             Message::Send { .. } if self.refusals.sends => self.refuse_send(),
             Message::Send { ty, body } => self.deliver(Call::Send { ty, body }, cost, out),
-            Message::Request { id, ty, remaining, body } => {
+            Message::Request { id, ty, remaining, is_of_quorum, body } => {
                 // Expire deferred requests first, so that they do not count against the limit.
                 self.received_requests.expire(now);
                 let deadline = now + remaining;
                 // A request that was withdrawn before its transmission arrives with no time left.
                 let interest = if remaining.is_zero() { Interest::Cancelled } else { Interest::Awaited };
-                if self.admit(id, ReceivedRequest::new(ty, deadline, interest), requests, out)? {
+                let request = ReceivedRequest { ty, deadline, interest, is_of_quorum, deferred: false };
+                if self.admit(id, request, requests, out)? {
                     self.deliver(Call::Request { request: id, ty, body, deadline }, cost, out);
                 }
             }

@@ -14,18 +14,14 @@ use crate::time::Instant;
 /// An unanswered request from the peer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReceivedRequest {
-    ty: u16,
-    deadline: Instant,
-    interest: Interest,
+    pub(super) ty: u16,
+    pub(super) deadline: Instant,
+    pub(super) interest: Interest,
+    /// Whether it may become a straggler.
+    pub(super) is_of_quorum: bool,
     /// The handler has returned without replying, so the reply no longer has to wait for this node's
     /// handlers.
-    deferred: bool,
-}
-
-impl ReceivedRequest {
-    pub(super) fn new(ty: u16, deadline: Instant, interest: Interest) -> ReceivedRequest {
-        ReceivedRequest { ty, deadline, interest, deferred: false }
-    }
+    pub(super) deferred: bool,
 }
 
 /// Counts the open requests that are not [`Interest::Awaited`].
@@ -105,7 +101,7 @@ impl ReceivedRequests {
         let admission = match self.used_slots() {
             used if used < slots => Admission::Accepted,
             used if used == slots && request.interest == Interest::Awaited => {
-                let Some(straggler) = self.cancel_oldest_straggler() else { return Admission::Busy };
+                let Some(straggler) = self.displace_straggler(request) else { return Admission::Busy };
                 Admission::Displaces(straggler)
             }
             _ => return Admission::Busy,
@@ -115,11 +111,18 @@ impl ReceivedRequests {
         admission
     }
 
-    fn cancel_oldest_straggler(&mut self) -> Option<RequestId> {
+    /// Cancels the oldest straggler that can make way for a request.
+    ///
+    /// One that is deferred keeps running. If each request of a quorum could displace such a straggler, they
+    /// would soon reach the limit of their type, which also refuses the awaited requests.
+    fn displace_straggler(&mut self, newcomer: ReceivedRequest) -> Option<RequestId> {
         if self.unawaited.stragglers == 0 {
             return None;
         }
-        let id = *self.open.find_key(|request| request.interest == Interest::Straggler)?;
+        let can_make_way = |request: &ReceivedRequest| {
+            request.interest == Interest::Straggler && !(request.deferred && newcomer.is_of_quorum)
+        };
+        let id = *self.open.find_key(can_make_way)?;
         self.lower_interest(id, Interest::Cancelled).then_some(id)
     }
 

@@ -56,8 +56,8 @@ pub(crate) const PIECES: u64 = 256;
 /// Bit of [`Hello::features`]: the sender has the default channel window. If both ends set it, channels may
 /// overdraw their credit.
 pub(crate) const OVERDRAFT: u64 = 512;
-/// Bit of [`Hello::features`]: the sender understands the messages that cancel a request or declare it a
-/// straggler.
+/// Bit of [`Hello::features`]: the sender understands the messages that cancel a request, and those about
+/// the requests of a quorum.
 pub(crate) const INTERESTS: u64 = 1024;
 
 /// The handshake message of one end of a link.

@@ -51,9 +51,10 @@ impl<'a, E: Event> Request<'a, E> {
         self
     }
 
-    /// Exempts the request from deadlock detection, because its turn can continue without the reply.
-    pub(crate) fn dispensable(mut self) -> Request<'a, E> {
-        self.pending.is_dispensable = true;
+    /// Declares that the caller may continue without the reply. That also exempts the request from deadlock
+    /// detection.
+    pub(crate) fn of_quorum(mut self) -> Request<'a, E> {
+        self.pending.is_of_quorum = true;
         self
     }
 
@@ -97,7 +98,7 @@ struct PendingRequest<'a> {
     to: NodeId,
     name: &'static str,
     is_background: bool,
-    is_dispensable: bool,
+    is_of_quorum: bool,
     is_straggler: bool,
     timeout: Duration,
     state: State,
@@ -126,7 +127,7 @@ impl<'a> PendingRequest<'a> {
             to,
             name,
             is_background,
-            is_dispensable: false,
+            is_of_quorum: false,
             is_straggler: false,
             timeout: core.config.request_timeout,
             state: State::Unsent,
@@ -184,7 +185,7 @@ impl<'a> PendingRequest<'a> {
         event: &AnyEvent<'_>,
         cx: &mut Context<'_>,
     ) -> Poll<Result<(), RequestError>> {
-        let in_turn = self.is_in_turn() && !self.is_dispensable;
+        let in_turn = self.is_in_turn() && !self.is_of_quorum;
         if in_turn && self.to == self.core.node {
             return Poll::Ready(Err(RequestError::Deadlock { to: self.to, name: self.name }));
         }
@@ -194,7 +195,9 @@ impl<'a> PendingRequest<'a> {
         let started = *self.started.get_or_insert_with(|| Instant::from_origin(core.runtime.now()));
         let deadline = started + self.timeout;
         let started = (!self.is_background).then_some(started);
-        let command = RequestCommand { call, deadline, started, in_turn, is_straggler: false, tx };
+        let is_of_quorum = self.is_of_quorum;
+        let command =
+            RequestCommand { call, deadline, started, in_turn, is_of_quorum, is_straggler: false, tx };
         match self.core.call(self.to, event, &mut Some(CallKind::Request(command)), self.caller.caller(cx)) {
             Ok(()) => {
                 let own = (self.to == self.core.node).then(|| OwnRequest::new(self.core, call));

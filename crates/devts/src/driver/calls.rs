@@ -221,6 +221,8 @@ impl Calls {
             Err(RequestError::Busy)
         } else if timeout.is_zero() {
             Err(RequestError::Unreachable)
+        } else if request.is_of_quorum {
+            Ok(engine.request_of_quorum(now, to, request_args))
         } else {
             Ok(engine.request(now, to, request_args))
         };

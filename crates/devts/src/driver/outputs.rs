@@ -378,6 +378,8 @@ impl Driver {
         let (ty, request, body) = match call {
             Call::Send { ty, body } => (ty, None, body),
             Call::Request { request, ty, body, deadline } => {
+                // The ids of a peer that has returned can start over, while a handler holds an old reply.
+                self.core.interests.remove(Some(from), request);
                 (ty, Some((request, RequestTimes { arrived: now, deadline })), body)
             }
             Call::Open { channel, ty, body } => {

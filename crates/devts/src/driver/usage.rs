@@ -3,16 +3,24 @@
 use super::Driver;
 use crate::diagnostics::stats::LabeledGauge;
 use crate::sync::lock;
+use log::Level;
 
 /// The engine's limit on the channels that one peer has opened.
 const MAX_PEER_CHANNELS: u64 = 1024;
 
 impl Driver {
-    /// With quick handlers, a peer reaches its limit of open requests long before any of them is late.
+    /// With quick handlers, a peer reaches its limit of open requests long before any of them is late. Long
+    /// polls reach it on an idle node.
     pub(super) fn report_excess_requests(&mut self) {
         let count = self.engine.counters().requests_busy;
         if std::mem::replace(&mut self.requests_busy, count) != count && self.stopping.is_none() {
-            self.core.log_overload();
+            let text = format!(
+                "this node is overloaded by the open requests of a peer, and refuses those beyond {} with `Busy`. \
+                 Send fewer at a time, or raise `engine.requests`. If a handler keeps `Reply` tokens, drop those \
+                 for which `is_awaited` is false",
+                self.core.config.engine.requests
+            );
+            self.core.log_problem(Level::Warn, "devts::node", "open requests", text);
         }
     }
 

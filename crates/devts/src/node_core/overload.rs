@@ -82,13 +82,9 @@ impl Core {
         let is_refused = (is_excess || is_in_the_way) && !has_expired;
         if is_refused {
             self.counted().overloaded += 1;
-            self.log_overload();
+            self.log_problem(Level::Warn, "devts::node", "overloaded", OVERLOADED);
         }
         is_refused
-    }
-
-    pub(crate) fn log_overload(&self) {
-        self.log_problem(Level::Warn, "devts::node", "overloaded", OVERLOADED);
     }
 
     /// Reports a request that this node has refused on behalf of a peer, before sending it.

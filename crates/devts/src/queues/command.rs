@@ -50,6 +50,8 @@ pub(crate) struct Request {
     /// Whether the request was made by a handler, hook or closure, which blocks dispatch until the reply
     /// arrives.
     pub(crate) in_turn: bool,
+    /// Whether it may become a straggler.
+    pub(crate) is_of_quorum: bool,
     /// Set if [`Command::LeaveBehind`] comes before the engine has accepted the request.
     pub(crate) is_straggler: bool,
     pub(crate) tx: Sender<Replied>,

@@ -135,7 +135,7 @@ impl Round {
     async fn request_all<E: Event + Clone>(self, event: E, verdict: Sender<Verdict<E>>) {
         let cluster = &self.cluster;
         let request =
-            move |to: &NodeId| (*to, cluster.request(*to, event.clone()).timeout(self.timeout).dispensable());
+            move |to: &NodeId| (*to, cluster.request(*to, event.clone()).timeout(self.timeout).of_quorum());
         let mut pending: Vec<_> = self.nodes.iter().map(request).collect();
         let (replies, errors) = self.decide(&mut pending).await;
         // In a turn, a request does not wait for a full buffer.

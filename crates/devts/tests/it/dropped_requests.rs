@@ -157,7 +157,7 @@ fn dropped_request_delays_the_stop_of_neither_node() {
             let cut_off = async {
                 pair.world.sleep(SECOND / 2).await;
                 if !stops_server {
-                    pair.world.apply(&Fault::isolate(pair.world.machine("n1").id(), 2)).unwrap();
+                    pair.world.apply(&Fault::isolate(pair.world.at(0).unwrap().id(), 2)).unwrap();
                 }
             };
             join(pair.visit(Next, SECOND), cut_off).await;

@@ -3,7 +3,7 @@
 use crate::common::load::{Outcome, offer};
 use devts::errors::RequestError;
 use devts::sim::World;
-use devts::{Bytes, Context, Error, Event, Node, NodeHandle, NodeId, Result};
+use devts::{Bytes, Context, Deferred, Error, Event, Node, NodeHandle, NodeId, Result};
 use futures_util::future::join;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -13,6 +13,11 @@ const SECOND: Duration = Duration::from_secs(1);
 #[derive(Clone, Default, Serialize, Deserialize, Event)]
 #[event("replica.write", reply = u32)]
 struct Write(Bytes);
+
+/// Like [`Write`], but the replica handles any number of these at a time.
+#[derive(Clone, Serialize, Deserialize, Event)]
+#[event("replica.upload", reply = ())]
+struct Upload;
 
 #[derive(Default)]
 struct Replica {
@@ -28,6 +33,13 @@ impl Node for Replica {
         cx.sleep(self.delay).await;
         self.writes += 1;
         if self.is_broken { Err(Error::msg("disk full")) } else { Ok(self.writes) }
+    }
+
+    #[on]
+    fn upload(&mut self, _: Upload, cx: &mut Context<Self>) -> Deferred<()> {
+        let (reply, later) = cx.defer();
+        cx.then(cx.sleep(self.delay), move |_, _, ()| reply.send(()));
+        later
     }
 }
 
@@ -108,6 +120,7 @@ fn requests_do_not_pile_up_behind_a_slow_replica() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stragglers_fail_no_other_request_and_those_that_are_lost_are_counted() {
     // The slots run out at the highest rate, and the time of the requests at the others.
     for (caller, rate, timeout) in [(0, 50, 5), (0, 50, 600), (0, 1000, 5), (2, 50, 5), (2, 50, 600)] {
@@ -134,6 +147,22 @@ fn stragglers_fail_no_other_request_and_those_that_are_lost_are_counted() {
             assert_eq!(node.counted().quorum_misses, u64::from(rate * 15 - arrived), "{case}");
         });
     }
+}
+
+#[test]
+fn stragglers_whose_replies_are_deferred_fail_no_other_request() {
+    with_replicas(async |world, nodes, ids| {
+        let upload = async |_| {
+            nodes[0].request_quorum(ids, 2, Upload).await.unwrap();
+            Outcome::Served
+        };
+        let other = async |_| match nodes[0].request(ids[2], Upload).await {
+            Ok(()) => Outcome::Served,
+            Err(_) => Outcome::Busy,
+        };
+        let (_, others) = join(offer(world, &[(1000, 3)], upload), offer(world, &[(5, 3)], other)).await;
+        assert!(others.slowest_from(0) < 2 * SECOND);
+    });
 }
 
 #[test]

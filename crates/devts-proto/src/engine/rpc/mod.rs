@@ -65,10 +65,11 @@ impl Rpc {
         env: &mut Env,
         to: NodeId,
         args: RequestArgs<'_>,
+        is_of_quorum: bool,
     ) -> Result<RequestId, CallError> {
         let now = env.now;
         let session = member_session(env, to)?;
-        let request = session.request(now, args.ty, args.body, args.timeout);
+        let request = session.request_for(now, (args.ty, args.body), args.timeout, is_of_quorum);
         let request = call_queued(env, to, request)?;
         if args.in_turn {
             self.begin_wait(env, to, request);

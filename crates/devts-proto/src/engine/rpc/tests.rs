@@ -17,8 +17,8 @@ fn reply(env: &mut Env) -> Option<Output> {
 fn only_members_can_be_called() {
     let mut env = Env::linked_to(1, Config::default());
     let mut rpc = Rpc::default();
-    assert_eq!(rpc.request(&mut env, life(3).node, request(false)), Err(CallError::NotMember));
-    assert!(rpc.request(&mut env, life(2).node, request(false)).is_ok());
+    assert_eq!(rpc.request(&mut env, life(3).node, request(false), false), Err(CallError::NotMember));
+    assert!(rpc.request(&mut env, life(2).node, request(false), false).is_ok());
 }
 
 #[test]
@@ -26,7 +26,7 @@ fn unsent_request_times_out_as_unreachable() {
     let mut env = Env::linked_to(1, Config::default());
     let mut rpc = Rpc::default();
     let from = life(2).node;
-    let request = rpc.request(&mut env, from, request(false)).expect("a member");
+    let request = rpc.request(&mut env, from, request(false), false).expect("a member");
     env.advance(Duration::from_millis(999), &[]);
     rpc.expire_requests(&mut env);
     assert_eq!(reply(&mut env), None);
@@ -49,7 +49,7 @@ fn probe_returning_to_its_initiator_fails_the_request_with_deadlock() {
     let mut env = Env::linked_to(2, Config::default());
     let mut rpc = Rpc::default();
     let from = life(2).node;
-    let request = rpc.request(&mut env, from, request(true)).expect("a member");
+    let request = rpc.request(&mut env, from, request(true), false).expect("a member");
     // Node 3 is waiting for a reply from this node, whose handler is waiting for node 2.
     let mut probe = |wait| {
         rpc.on_probe(&env, Probe { from: life(3).node, initiator: life(1), wait, request: RequestId(1) });
