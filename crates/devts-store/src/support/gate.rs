@@ -1,4 +1,4 @@
-//! Limits the calls that a client has in flight, and lets further ones wait in [lanes](super::lanes).
+//! Limits the calls that a client has in flight, and lets further ones wait in a lane for each issuer.
 //!
 //! Here they can still be refused without any effect. If they polled their receiver instead, the retries
 //! would add to its load, and would leave no capacity for the requests of leases, elections and the status.

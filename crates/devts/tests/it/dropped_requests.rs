@@ -151,19 +151,34 @@ fn dropped_request_still_runs_on_a_node_that_keeps_up() {
 }
 
 #[test]
-fn dropped_request_delays_the_stop_of_neither_node() {
-    for stops_server in [true, false] {
+fn dropped_request_does_not_delay_the_stop_of_its_server() {
+    with_pair(false, async |pair| {
+        pair.visit(Next, SECOND).await;
+        let start = pair.world.now();
+        pair.server.stop().await.unwrap();
+        assert!(pair.world.now() - start < SECOND / 2);
+    });
+}
+
+#[test]
+fn stop_does_not_wait_for_a_cancellation_to_arrive() {
+    let times = [false, true].map(|drops_request| {
+        let mut time = Duration::ZERO;
         with_pair(false, async |pair| {
             let cut_off = async {
                 pair.world.sleep(SECOND / 2).await;
-                if !stops_server {
-                    pair.world.apply(&Fault::isolate(pair.world.at(0).unwrap().id(), 2)).unwrap();
-                }
+                pair.world.apply(&Fault::isolate(pair.world.at(0).unwrap().id(), 2)).unwrap();
+                pair.world.sleep(SECOND / 5).await;
             };
-            join(pair.visit(Next, SECOND), cut_off).await;
+            match drops_request {
+                true => _ = join(pair.visit(Next, 3 * SECOND / 5), cut_off).await,
+                false => cut_off.await,
+            }
             let start = pair.world.now();
-            if stops_server { &pair.server } else { &pair.client }.stop().await.unwrap();
-            assert!(pair.world.now() - start < SECOND / 2);
+            pair.client.stop().await.unwrap();
+            time = pair.world.now() - start;
         });
-    }
+        time
+    });
+    assert_eq!(times[0], times[1]);
 }
