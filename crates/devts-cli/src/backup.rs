@@ -99,8 +99,7 @@ impl Backup {
             BackupError::File { why } => self.cannot_write(why),
             BackupError::Down { .. } => Failure::not_found(format!(
                 "cannot take a backup: {error} with `--via KIND`. If you have removed that kind from the program, \
-                 backups omit it once its instances have restarted at their previous addresses, or by default 24 h \
-                 after its nodes were killed"
+                 backups omit it once its nodes have stopped gracefully, or by default 24 h after they were killed"
             )),
             _ => explain(error).context("cannot take a backup"),
         }

@@ -28,10 +28,6 @@
 //! A kind whose nodes have all stopped gracefully is left out, and the command lists it as omitted. It fails
 //! instead if that leaves no store, although the cluster had one, or no data at all.
 //!
-//! Nodes that were killed count as stopped once their instances have restarted at the same addresses, and
-//! have not joined that kind within the timeout. Otherwise they count as failed until the cluster forgets
-//! them, after `engine.forget_after`.
-//!
 //! # Large stores
 //!
 //! The commands stream a store in pieces, so a `DiskMachine` can be far larger than the memory of any

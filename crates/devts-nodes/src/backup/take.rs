@@ -10,9 +10,9 @@ use crate::kv::backup::{Export, SavedEntry};
 use devts::__private::ErasedFuture;
 use devts::errors::RequestError;
 use devts::membership::GUEST;
-use devts::remote::{KnownNode, NodeState};
+use devts::remote::NodeState;
 use devts::rt::File;
-use devts::{Member, Node, NodeId};
+use devts::{Node, NodeId};
 use devts_store::internal::resume::through_outage;
 use devts_store::internal::{ArchiveWriter, Section};
 use futures_util::future::join;
@@ -26,24 +26,8 @@ const MAX_QUERIED: usize = 3;
 enum KindState {
     /// All nodes have left gracefully, as they do when a service stops using the kind.
     Left,
-    /// The nodes have failed, and their instances have restarted without them.
-    Replaced,
     Down,
     Running,
-}
-
-impl KindState {
-    /// Returns what a node that is not in the view says about its kind.
-    fn of_absent(node: &KnownNode, members: &[&Member]) -> KindState {
-        // The nodes of one process share an address. If one of them is older, only `node` itself has failed.
-        let at_address = members.iter().filter(|member| member.address == node.address);
-        let has_restarted = at_address.map(|member| member.boot).min().is_some_and(|boot| boot > node.boot);
-        match node.state {
-            NodeState::Left => KindState::Left,
-            NodeState::Down if has_restarted => KindState::Replaced,
-            _ => KindState::Down,
-        }
-    }
 }
 
 /// The node kinds of a cluster, divided by whether a backup includes them.
@@ -153,14 +137,7 @@ impl Backups {
     }
 
     async fn select_kinds(&self) -> Selection {
-        let mut kinds = self.known_kinds().await;
-        for (kind, state) in kinds.iter_mut().filter(|(_, state)| **state == KindState::Replaced) {
-            *state = if self.includes(kind) && self.has_rejoined(kind).await {
-                KindState::Running
-            } else {
-                KindState::Left
-            };
-        }
+        let kinds = self.known_kinds().await;
         let has_store = !self.store_kinds().is_empty();
         let has_map = kinds.iter().any(|(kind, state)| {
             *state == KindState::Running && Section::is_map_kind(kind) && self.includes(kind)
@@ -196,11 +173,6 @@ impl Backups {
         Selection { included, others, omitted, missing }
     }
 
-    /// Waits for the nodes of a kind whose instances may still be starting. Returns whether one has joined.
-    async fn has_rejoined(&self, kind: &str) -> bool {
-        self.ready_replica(kind).await.is_ok() || !self.members(kind).is_empty()
-    }
-
     /// Returns all node kinds that the cluster remembers, so that a kind that is down is not overlooked.
     async fn known_kinds(&self) -> BTreeMap<String, KindState> {
         let view = self.cluster.view();
@@ -208,10 +180,10 @@ impl Backups {
             view.iter().map(|member| (member.kind.clone(), KindState::Running)).collect();
         let mut members: Vec<_> = view.iter().filter(|member| !member.is_guest()).collect();
         members.sort_by_key(|member| member.address != self.preferred);
-        for member in members.iter().take(MAX_QUERIED) {
+        for member in members.into_iter().take(MAX_QUERIED) {
             let Ok(nodes) = self.cluster.nodes_of(member.id).await else { continue };
             for node in nodes {
-                let state = KindState::of_absent(&node, &members);
+                let state = if node.state == NodeState::Left { KindState::Left } else { KindState::Down };
                 let known = kinds.entry(node.kind).or_insert(state);
                 *known = state.max(*known);
             }

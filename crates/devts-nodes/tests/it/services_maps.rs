@@ -8,7 +8,7 @@ use devts::{Node, Process, Result};
 use devts_nodes::backup::{Backup, BackupError, Backups};
 use devts_nodes::page::Page;
 use devts_nodes::{Kv, KvHandle, Services};
-use futures_util::future::{Either, join, select, try_join_all};
+use futures_util::future::{Either, select};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use tower_service::Service;
@@ -56,14 +56,6 @@ impl Shop {
         instances.clone().try_for_each(|at| self.cluster.start(at))?;
         for at in instances {
             self.instance(at).await?;
-        }
-        Ok(())
-    }
-
-    async fn restart_one_by_one(&self, names: &[&'static str]) -> Result {
-        for at in 0..self.cluster.len() {
-            self.restart(at..at + 1, names, Disks::Kept).await?;
-            self.cluster.world().sleep(5 * SECOND).await;
         }
         Ok(())
     }
@@ -203,35 +195,6 @@ fn backup_fails_while_a_map_is_down() {
         shop.cluster.world().sleep(10 * SECOND).await;
         let backup = shop.instance(1).await?.services.backups().take().await;
         assert_eq!(backup.unwrap_err(), BackupError::Down { kind: "kv#carts".into() });
-        Ok(())
-    });
-}
-
-#[test]
-#[ignore = "slow"]
-fn backup_omits_a_map_once_its_killed_instances_have_restarted_without_it() {
-    with_shop(3, MAPS, async |shop| {
-        shop.restart_one_by_one(&["carts"]).await?;
-        let backup = shop.instance(0).await?.services.backups().take().await?.to_string();
-        assert!(backup.contains("contains kv#carts"), "{backup}");
-        assert!(backup.ends_with("omits kv#likes: all its nodes have stopped"), "{backup}");
-        Ok(())
-    });
-}
-
-#[test]
-#[ignore = "slow"]
-fn backup_waits_for_a_map_that_the_restarted_instances_have_yet_to_join() {
-    with_shop(3, &["carts"], async |shop| {
-        shop.restart_one_by_one(&[]).await?;
-        let join_late = async |at| {
-            shop.cluster.world().sleep(3 * SECOND).await;
-            shop.instance(at).await?.services.join_map(&shop.cluster.process(at).unwrap(), "carts").await
-        };
-        let backups = shop.instance(0).await?.services.backups();
-        let (backup, joined) = join(backups.take(), try_join_all((0..3).map(join_late))).await;
-        joined?;
-        assert!(backup?.to_string().contains("contains kv#carts"));
         Ok(())
     });
 }
