@@ -152,6 +152,7 @@ impl Backups {
             let parts = self.read_parts(backup, overwrite).await?;
             let kinds = parts.kinds();
             let Parts { mut states, maps, stores, skipped } = parts;
+            // This comes first, because the trial of a store can cost a follower its state.
             let mut installations = self.check_cluster(&mut states, &maps, &stores, overwrite).await?;
             let mut replacements = self.prepare_stores(&stores).await?;
             let uploads = uploads_of(&replacements);
@@ -159,10 +160,6 @@ impl Backups {
                 // The uploads and the trials can take hours, in which nodes stop or receive data.
                 let check = self.check_cluster(&mut states, &maps, &stores, overwrite);
                 installations = self.keep_uploads(&uploads, check).await?;
-            }
-            // A trial transfers the whole map, so it runs only once, and as late as possible.
-            for map in &maps {
-                self.keep_uploads(&uploads, self.try_map(map, overwrite)).await?;
             }
 
             let mut outstanding = Outstanding::new(self, kinds.clone(), overwrite);
@@ -219,8 +216,8 @@ impl Backups {
         Ok(parts)
     }
 
-    /// Fails unless the nodes of all parts are running, accept the states, and have no data that the
-    /// restore must not discard. Returns the installation of each state.
+    /// Fails unless the nodes of all parts are running, accept the states and the maps, and have no data that
+    /// the restore must not discard. Returns the installation of each state.
     async fn check_cluster(
         &self,
         states: &mut [StateRestore],
@@ -233,7 +230,7 @@ impl Backups {
             installations.push(self.plan_installation(state, overwrite).await?);
         }
         for map in maps {
-            self.ready_replica(&map.kind).await?;
+            self.try_map(map, overwrite).await?;
         }
         for StoreRestore { kind, condition, .. } in stores {
             let nodes = self.survey_for_first_start(kind).await?;
