@@ -10,9 +10,9 @@ use super::pauses::has_just_resumed;
 use crate::kv::error::KvError;
 use crate::kv::handle::KvHandle;
 use devts::Cluster;
-use devts::remote::NodeState;
+use devts::remote::{KnownNode, NodeState};
 use devts::toolkit::extension;
-use devts::why::{Cause, Why};
+use devts::why::Cause;
 use devts_store::internal::sync::lock;
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -75,45 +75,49 @@ async fn expired_keys(kv: &KvHandle) -> Result<BTreeSet<String>, KvError> {
 
 /// Returns whether at least half of the replicas have recently stopped responding.
 pub(super) async fn is_cut_off(node: &Cluster) -> bool {
-    count_replicas(node).await.is_some_and(|replicas| replicas.silent >= replicas.reachable)
+    let Some(replicas) = replicas(node).await else { return false };
+    count_silent(node, &replicas, Some(PARTITION_TIMEOUT)).await >= count_reachable(&replicas)
 }
 
 /// Returns whether another replica may have completed a write that this node does not have.
 pub(super) async fn may_be_missing_writes(node: &Cluster) -> bool {
-    let hides_writes = |replicas: Replicas| {
-        let is_replaced = replicas.reachable >= node.expected();
-        replicas.silent > 0 || (replicas.long_silent > 0 && !is_replaced)
-    };
     // A node that reconnects goes from cut off to behind, so this order sees one of the two.
-    has_just_resumed(node) || count_replicas(node).await.is_some_and(hides_writes) || node.is_catching_up()
+    has_just_resumed(node) || has_silent_replica(node).await || node.is_catching_up()
 }
 
-/// The replicas that may be serving requests, including this node.
-#[derive(Default)]
-struct Replicas {
-    reachable: usize,
-    /// Those that have stopped responding within the [`PARTITION_TIMEOUT`].
-    silent: usize,
-    /// Those that have stopped responding earlier.
-    long_silent: usize,
+/// A replica that has been silent for long counts only until another one has replaced it.
+async fn has_silent_replica(node: &Cluster) -> bool {
+    let Some(replicas) = replicas(node).await else { return false };
+    let is_complete = count_reachable(&replicas) >= node.expected();
+    count_silent(node, &replicas, is_complete.then_some(PARTITION_TIMEOUT)).await > 0
 }
 
-/// Returns `None` if the node is stopping.
-async fn count_replicas(node: &Cluster) -> Option<Replicas> {
-    let known = node.nodes_of(node.id()).await.ok()?;
-    // A process that has exited creates no sessions.
-    let has_exited = |why: Why| why.cause == Some(Cause::Closed);
-    let mut replicas = Replicas::default();
-    for replica in known.iter().filter(|known| known.kind == node.kind()) {
-        let is_recent = replica.gone_for.is_some_and(|seconds| seconds < PARTITION_TIMEOUT.as_secs_f64());
+/// Returns the known replicas, including this node, or `None` if it is stopping.
+async fn replicas(node: &Cluster) -> Option<Vec<KnownNode>> {
+    let mut known = node.nodes_of(node.id()).await.ok()?;
+    known.retain(|known| known.kind == node.kind());
+    Some(known)
+}
+
+fn count_reachable(replicas: &[KnownNode]) -> usize {
+    replicas.iter().filter(|replica| replica.state == NodeState::Member).count()
+}
+
+/// Counts the replicas that have stopped responding, but may still be serving requests. `within` leaves out
+/// those that have been down for longer.
+async fn count_silent(node: &Cluster, replicas: &[KnownNode], within: Option<Duration>) -> usize {
+    let mut silent = 0;
+    for replica in replicas {
+        let is_within = |time: Duration| replica.gone_for.is_some_and(|seconds| seconds < time.as_secs_f64());
         match replica.state {
-            NodeState::Member => replicas.reachable += 1,
-            NodeState::Suspected => replicas.silent += 1,
-            NodeState::Down if node.why(replica.id).await.is_ok_and(has_exited) => {}
-            NodeState::Down if is_recent => replicas.silent += 1,
-            NodeState::Down => replicas.long_silent += 1,
+            NodeState::Suspected => silent += 1,
+            NodeState::Down if within.is_none_or(is_within) => {
+                // A process that has exited creates no sessions.
+                let has_exited = node.why(replica.id).await.is_ok_and(|why| why.cause == Some(Cause::Closed));
+                silent += usize::from(!has_exited);
+            }
             _ => {}
         }
     }
-    Some(replicas)
+    silent
 }

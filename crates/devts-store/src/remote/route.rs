@@ -34,9 +34,9 @@ pub(super) enum Route {
 /// Whether a request may be sent again after its response was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// It changes nothing, so it may.
+    /// The request changes nothing, so it can be repeated.
     Read,
-    /// It may have been applied, so it must not.
+    /// The request may have been applied, so it must not be repeated.
     Write,
 }
 

@@ -61,13 +61,14 @@ struct InFlight {
 impl InFlight {
     /// Counts a call as in flight if it fits.
     ///
-    /// An issuer can always use its equal share of the bytes, or send one call that is larger. Otherwise its
-    /// calls would wait for those of another issuer twice: here, and again at the receiver.
+    /// An issuer may use its equal share of the bytes, or send one call that is larger, even if the others
+    /// have used up the limit. Otherwise its calls would wait for theirs twice: here, and again at the
+    /// receiver. That at most doubles the limit.
     fn try_admit(&mut self, call: Applicant, of_issuer: &mut Calls, issuers: usize) -> bool {
         let limit = self.byte_limit.get();
-        let has_bytes = self.bytes + call.bytes <= limit
-            || of_issuer.bytes_in_flight == 0
-            || of_issuer.bytes_in_flight + call.bytes <= limit / issuers;
+        let is_own_share =
+            of_issuer.bytes_in_flight == 0 || of_issuer.bytes_in_flight + call.bytes <= limit / issuers;
+        let has_bytes = self.bytes + call.bytes <= limit || (is_own_share && self.bytes < 2 * limit);
         let fits = self.calls == 0 || (self.calls < call.limit && has_bytes);
         if fits {
             self.calls += 1;
@@ -84,10 +85,11 @@ impl State {
         let issuers = self.lanes.iter().count();
         self.lanes.pop(|calls| {
             let next = calls.waiting.values().next()?.0;
-            self.in_flight
-                .try_admit(next, calls, issuers)
-                .then(|| calls.waiting.pop_first())?
-                .map(|(_, (_, sender))| sender)
+            if !self.in_flight.try_admit(next, calls, issuers) {
+                return None;
+            }
+            let (_, (_, sender)) = calls.waiting.pop_first()?;
+            Some(sender)
         })
     }
 }
@@ -229,6 +231,14 @@ mod tests {
         let of_client = [1 << 20, 3 << 20, 1].map(|bytes| gate.enqueue(client, call(bytes)).0);
         assert_eq!(own.each_ref().map(|ticket| ticket.has_waited), [false, true]);
         assert_eq!(of_client.each_ref().map(|ticket| ticket.has_waited), [false, false, true]);
+    }
+
+    #[test]
+    fn many_clients_at_most_double_the_limit() {
+        let gate = Arc::new(Gate::default());
+        let client = |number| Issuer::Client(devts::NodeId::new(number).unwrap());
+        let tickets = Vec::from_iter((1..=9).map(|number| gate.enqueue(client(number), call(4 << 20)).0));
+        assert_eq!(tickets.iter().filter(|ticket| !ticket.has_waited).count(), 4);
     }
 
     #[test]
