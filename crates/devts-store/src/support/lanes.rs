@@ -5,7 +5,6 @@
 
 use devts::__private::Overload;
 use devts::NodeId;
-use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The node whose program has made a call.
@@ -25,16 +24,21 @@ pub(crate) struct Lane<Q> {
 
 /// In the order of their next turns.
 #[derive(Debug, Default)]
-pub(crate) struct Lanes<Q>(VecDeque<Lane<Q>>);
+pub(crate) struct Lanes<Q>(Vec<Lane<Q>>);
 
 impl<Q: Default> Lanes<Q> {
     /// Returns the lane of a node, which is added if it has none.
+    #[inline]
     pub(crate) fn of(&mut self, issuer: Issuer) -> &mut Lane<Q> {
-        let position = self.0.iter().position(|lane| lane.issuer == issuer).unwrap_or_else(|| {
-            self.0.push_back(Lane { issuer, calls: Q::default(), overload: Overload::default() });
-            self.0.len() - 1
-        });
+        let position =
+            self.0.iter().position(|lane| lane.issuer == issuer).unwrap_or_else(|| self.add(issuer));
         &mut self.0[position]
+    }
+
+    #[cold]
+    fn add(&mut self, issuer: Issuer) -> usize {
+        self.0.push(Lane { issuer, calls: Q::default(), overload: Overload::default() });
+        self.0.len() - 1
     }
 
     /// Returns the call whose turn is next. `head` returns the first call of a lane.
@@ -43,12 +47,19 @@ impl<Q: Default> Lanes<Q> {
     }
 
     /// Takes the call whose turn is next. `pop` returns `None` for a lane that has no call ready.
+    #[inline]
     pub(crate) fn pop<T>(&mut self, mut pop: impl FnMut(&mut Q) -> Option<T>) -> Option<T> {
+        match &mut self.0[..] {
+            [only] => pop(&mut only.calls),
+            _ => self.pop_in_turn(pop),
+        }
+    }
+
+    #[inline(never)]
+    fn pop_in_turn<T>(&mut self, mut pop: impl FnMut(&mut Q) -> Option<T>) -> Option<T> {
         let mut lanes = self.0.iter_mut().enumerate();
         let (position, call) = lanes.find_map(|(position, lane)| Some((position, pop(&mut lane.calls)?)))?;
-        if position + 1 < self.0.len() {
-            self.0.rotate_left(position + 1);
-        }
+        self.0.rotate_left(position + 1);
         Some(call)
     }
 
@@ -75,7 +86,8 @@ impl<Q: Default> Lanes<Q> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Issuer, Lanes, NodeId, VecDeque};
+    use super::{Duration, Issuer, Lanes, NodeId};
+    use std::collections::VecDeque;
 
     #[test]
     fn lanes_take_turns_and_those_of_idle_clients_are_removed() {

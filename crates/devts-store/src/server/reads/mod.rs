@@ -63,6 +63,7 @@ impl Reads {
         }
     }
 
+    #[inline]
     fn has_due(&self, applied: u64) -> bool {
         self.urgent.has_due(applied) || self.ordinary.iter().any(|lane| lane.calls.has_due(applied))
     }
