@@ -44,17 +44,19 @@ pub(super) struct Reads {
     /// The monotonic reads that wait after a [`restart`], or while the store is superseded. A follower that
     /// only lags recovers from that.
     suspended: Vec<Read>,
-    urgent: Queue,
-    ordinary: Lanes<Queue>,
+    queues: Queues,
     slices: Slices,
     served: u64,
 }
 
-impl Reads {
-    pub(super) fn is_overloaded(&self, now: Duration) -> bool {
-        self.ordinary.is_overloaded(now)
-    }
+/// The reads that know which index they need.
+#[derive(Default)]
+struct Queues {
+    urgent: Queue,
+    ordinary: Lanes<Queue>,
+}
 
+impl Queues {
     fn enqueue(&mut self, index: u64, read: Read) {
         // A node without a replica has applied index 0.
         match read.priority {
@@ -71,12 +73,18 @@ impl Reads {
     fn pop_due(&mut self, applied: u64) -> Option<Read> {
         self.urgent.pop_due(applied).or_else(|| self.ordinary.pop(|reads| reads.pop_due(applied)))
     }
+}
+
+impl Reads {
+    pub(super) fn is_overloaded(&self, now: Duration) -> bool {
+        self.queues.ordinary.is_overloaded(now)
+    }
 
     fn on_response(&mut self, request: IndexRequest, response: Result<u64, StoreError>, now: Duration) {
         match response {
             Ok(index) => {
-                for read in Vec::from_iter(self.unconfirmed.confirm(request, now)) {
-                    self.enqueue(index, read);
+                for read in self.unconfirmed.confirm(request, now) {
+                    self.queues.enqueue(index, read);
                 }
             }
             Err(error) => self.unconfirmed.on_failure(request, error),
@@ -86,9 +94,11 @@ impl Reads {
     /// Fails the queued reads that have waited too long, and returns how many have got `Busy`. `of_lag` is
     /// the error for those whose index is beyond `applied`.
     fn review_queues(&mut self, applied: u64, of_lag: &StoreError, now: Duration) -> u64 {
-        self.urgent.fail(|index, read| (index > applied && read.has_expired(now)).then(|| of_lag.clone()));
+        self.queues
+            .urgent
+            .fail(|index, read| (index > applied && read.has_expired(now)).then(|| of_lag.clone()));
         let mut busy = 0;
-        for Lane { calls, overload, .. } in self.ordinary.iter_mut() {
+        for Lane { calls, overload, .. } in self.queues.ordinary.iter_mut() {
             calls.fail(|index, read| {
                 let error = if index > applied {
                     read.has_expired(now).then(|| of_lag.clone())
@@ -102,7 +112,7 @@ impl Reads {
                 error
             });
         }
-        self.ordinary.prune(Queue::is_empty, now);
+        self.queues.ordinary.prune(Queue::is_empty, now);
         busy
     }
 }
@@ -128,7 +138,7 @@ impl Server {
                 self.common.reads.unconfirmed.push(read);
             }
             Freshness::Monotonic => self.accept_local_read(read, now),
-            Freshness::Any => self.common.reads.enqueue(0, read),
+            Freshness::Any => self.common.reads.queues.enqueue(0, read),
         }
     }
 
@@ -139,7 +149,7 @@ impl Server {
             return self.common.reads.suspended.push(read);
         }
         let recovered = self.phase.member().map_or(0, |member| member.restart.committed);
-        self.common.reads.enqueue(self.common.machine.observed_index().max(recovered), read);
+        self.common.reads.queues.enqueue(self.common.machine.observed_index().max(recovered), read);
     }
 
     fn is_restart_pending(&self, now: Duration) -> bool {
@@ -152,7 +162,7 @@ impl Server {
             // What this starts serves many callers, so it belongs to the trace of none.
             devts::traces::untraced(|| self.request_read_index(cx));
         }
-        if !self.common.reads.slices.is_paused() && self.common.reads.has_due(self.applied()) {
+        if !self.common.reads.slices.is_paused() && self.common.reads.queues.has_due(self.applied()) {
             self.run_slice(cx);
             if self.common.host.holds_back_awaited_commands() {
                 self.advance(cx); // a follower may be gathering the commands that a barrier needs
@@ -194,16 +204,16 @@ impl Server {
         let applied = self.applied();
         let end = self.common.reads.slices.begin(SLICE, cx.now()).end;
         let mut has_local_readers = false;
-        while let Some(read) = self.common.reads.pop_due(applied) {
+        while let Some(read) = self.common.reads.queues.pop_due(applied) {
             has_local_readers |= read.freshness == Freshness::Monotonic;
             if !read.is_cancelled() {
                 read.run(self);
                 self.common.reads.served += 1;
             }
-            if self.common.reads.has_due(applied) && cx.now() >= end {
+            if self.common.reads.queues.has_due(applied) && cx.now() >= end {
                 self.common.reads.slices.pause(cx.now());
                 let resume = |server: &mut Server, cx: &mut Cx| {
-                    let has_work = server.common.reads.has_due(server.applied());
+                    let has_work = server.common.reads.queues.has_due(server.applied());
                     server.common.reads.slices.resume(has_work);
                     server.serve_reads(cx);
                 };
