@@ -194,6 +194,7 @@ mod dispatch;
 mod driver;
 mod error;
 mod event_set;
+mod health;
 mod members;
 mod message;
 mod node_core;
@@ -391,6 +392,12 @@ pub mod __private {
     pub use crate::toolkit::turns::{as_turn, yield_to_runtime};
     pub use devts_proto::wire::RequiredCredential;
     pub use serde::{Serialize, de::DeserializeOwned};
+
+    pub mod health {
+        pub use crate::health::{
+            FAILS_AFTER, HANGS_AFTER, HARMLESS_LAG, Health, MAX_LAG, STALLS_AFTER, State, Symptoms,
+        };
+    }
 
     /// Compares two strings in a const context.
     pub const fn is_same(left: &str, right: &str) -> bool {

@@ -6,9 +6,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The top-level modules of `src`, lowest layer first.
-const LAYERS: [&str; 25] = [
+const LAYERS: [&str; 26] = [
     "text",
     "sync",
+    "health",
     "event_set",
     "data",
     "error",
