@@ -145,6 +145,13 @@ impl ServicesBuilder {
         self
     }
 
+    /// Sets whether the instance gives up duties while it is slow or hangs, in place of `DEVTS_HEALTH`. See
+    /// [`Builder::enforce_health`].
+    pub fn enforce_health(mut self, is_enforced: bool) -> Self {
+        self.settings.enforce_health = Some(is_enforced);
+        self
+    }
+
     /// Skips these commands, in addition to those in `DEVTS_SKIP`. See [`Builder::skip_commands`].
     pub fn skip_commands(mut self, ids: impl IntoIterator<Item = u64>) -> Self {
         self.settings.skip.extend(ids);

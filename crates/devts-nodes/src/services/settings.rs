@@ -15,6 +15,7 @@ pub(super) struct Settings {
     pub(super) start_alone: Option<bool>,
     pub(super) vote: Option<bool>,
     pub(super) zone: Option<String>,
+    pub(super) enforce_health: Option<bool>,
     pub(super) skip: Vec<u64>,
     pub(super) kv: KvConfig,
 }
@@ -33,6 +34,7 @@ impl Settings {
         let builder = set(builder, Builder::bootstrap, self.bootstrap);
         let builder = set(builder, Builder::vote, self.vote);
         let builder = set(builder, Builder::zone, self.zone.clone());
+        let builder = set(builder, Builder::enforce_health, self.enforce_health);
         let builder = builder.skip_commands(self.skip.clone());
         set(builder, Builder::start_alone, self.start_alone)
     }

@@ -16,7 +16,7 @@ pub(crate) mod node;
 pub(crate) mod outcome;
 pub(crate) mod precompiled;
 pub(crate) mod queries;
-mod readiness;
+pub(crate) mod readiness;
 pub(crate) mod reply;
 pub(crate) mod request;
 pub(crate) mod returned;

@@ -5,6 +5,11 @@ use crate::node_core::NotReadyReason;
 use crate::sync::lock;
 use std::fmt;
 
+/// Returns whether [`Builder::enforce_health`](crate::Builder::enforce_health) is off for this node.
+pub fn only_reports(cluster: &Cluster) -> bool {
+    !cluster.core.joining.settings.enforces_health
+}
+
 impl Cluster {
     /// Makes [`Process::can_serve`](crate::Process::can_serve) and [`Process::ready`](crate::Process::ready)
     /// fail with `reason`, until [`mark_ready`](Cluster::mark_ready) is called.

@@ -133,6 +133,7 @@ impl Driver {
         self.watchdog.has_request_expired = self.watchdog.has_request_expired || self.do_calls_expire(now);
         let is_better_elsewhere = (fails_callers || self.watchdog.has_request_expired)
             && observed >= STOPS_SERVING_AFTER
+            && self.core.joining.settings.enforces_health
             && self.do_most_peers_work(now);
         *lock(&self.core.hang) = Some(NotReadyReason { reason, can_serve: !is_better_elsewhere });
     }
@@ -170,7 +171,9 @@ impl Driver {
     pub(super) fn announce_availability(&mut self, availability: Availability) {
         self.availability = availability;
         let announced = match (availability, self.watchdog.hung_minutes) {
-            (Availability::Available, Some(minutes)) => Availability::Hung(minutes),
+            (Availability::Available, Some(minutes)) if self.core.joining.settings.enforces_health => {
+                Availability::Hung(minutes)
+            }
             _ => availability,
         };
         Announcement::Availability(announced).send(&mut self.engine);

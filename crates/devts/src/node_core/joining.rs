@@ -22,6 +22,8 @@ pub(crate) struct ProcessSettings {
     pub(crate) may_bootstrap: bool,
     pub(crate) may_vote: bool,
     pub(crate) zone: Option<String>,
+    /// Whether a node that is not well acts on that, instead of only reporting it.
+    pub(crate) enforces_health: bool,
     /// The ids of the commands to skip.
     pub(crate) skip: Vec<u64>,
     /// Whether the process was configured from variables, so that messages name them.

@@ -13,6 +13,7 @@ pub(super) const EXPECT: &str = "DEVTS_EXPECT";
 pub(super) const BOOTSTRAP: &str = "DEVTS_BOOTSTRAP";
 pub(super) const START_ALONE: &str = "DEVTS_START_ALONE";
 pub(super) const VOTE: &str = "DEVTS_VOTE";
+pub(super) const HEALTH: &str = "DEVTS_HEALTH";
 pub(super) const ZONE: &str = "DEVTS_ZONE";
 pub(super) const CLUSTER: &str = "DEVTS_CLUSTER";
 pub(super) const BIND: &str = "DEVTS_BIND";

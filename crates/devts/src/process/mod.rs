@@ -134,6 +134,7 @@ impl Process {
     /// | `DEVTS_START_ALONE` | `true` starts without a majority; see [`Builder::start_alone`] | `false` |
     /// | `DEVTS_VOTE` | `never` makes the instance a non-voter in its stores; see [`Builder::vote`] | `auto` |
     /// | `DEVTS_ZONE` | the zone of the instance, such as `eu-west-1a`; see [`Builder::zone`] | none |
+    /// | `DEVTS_HEALTH` | `report` keeps a slow or hung instance in service; see [`Builder::enforce_health`] | `enforce` |
     /// | `DEVTS_SKIP` | the ids of commands that no store applies; see [`Builder::skip_commands`] | none |
     ///
     /// Surrounding whitespace and quotes are removed, and an empty value counts as unset. A host without a

@@ -2,7 +2,7 @@
 
 use super::data::TemporaryDirectory;
 use super::env::{
-    ADVERTISE, BIND, BOOTSTRAP, CLUSTER, DATA, EXPECT, EnvError, KEY_FILE, SEEDS, START_ALONE, VOTE,
+    ADVERTISE, BIND, BOOTSTRAP, CLUSTER, DATA, EXPECT, EnvError, HEALTH, KEY_FILE, SEEDS, START_ALONE, VOTE,
     Variables, ZONE,
 };
 use super::spelling::check_names;
@@ -35,6 +35,7 @@ pub(crate) struct Settings {
     pub(super) start_alone: Option<bool>,
     pub(super) vote: Option<bool>,
     pub(super) zone: Option<String>,
+    pub(super) enforce_health: Option<bool>,
     pub(super) skip: Vec<u64>,
     pub(super) cluster: Option<String>,
     pub(super) bind: Option<String>,
@@ -94,6 +95,7 @@ impl Settings {
             start_alone: variables.get(START_ALONE)?.map(|text| parse_start_alone(&text)).transpose()?,
             vote: variables.get(VOTE)?.map(|text| parse_permission(VOTE, &text)).transpose()?,
             zone: variables.get(ZONE)?.map(parse_zone).transpose()?,
+            enforce_health: variables.get(HEALTH)?.map(|text| parse_health(&text)).transpose()?,
             skip: parse_skip(&variables.get(SKIP)?.unwrap_or_default())?,
             cluster,
             bind,
@@ -154,6 +156,7 @@ impl Settings {
         options.bootstrap = options.bootstrap.or(self.bootstrap);
         options.start_alone = options.start_alone.or(self.start_alone);
         options.vote = options.vote.or(self.vote);
+        options.enforce_health = options.enforce_health.or(self.enforce_health);
         options.zone = options.zone.take().or_else(|| self.zone.clone());
         options.bind = options.bind.take().or_else(|| self.bind.clone());
         options.advertise = options.advertise.take().or_else(|| self.advertise.clone());
@@ -302,6 +305,14 @@ fn parse_zone(zone: String) -> Result<String, EnvError> {
         return Ok(zone);
     }
     Err(EnvError::new(ZONE, format!("is {zone:?}: set it to {ZONE_FORMAT}, without variables")))
+}
+
+fn parse_health(text: &str) -> Result<bool, EnvError> {
+    match text.to_ascii_lowercase().as_str() {
+        "enforce" => Ok(true),
+        "report" => Ok(false),
+        _ => Err(EnvError::new(HEALTH, format!("is {text:?}: set it to `enforce` or `report`"))),
+    }
 }
 
 fn parse_skip(list: &str) -> Result<Vec<u64>, EnvError> {

@@ -1,8 +1,8 @@
 //! Reports environment variables that are meant for devts, but that it does not read.
 
 use super::env::{
-    ADVERTISE, BIND, BOOTSTRAP, CERTIFICATE_FILES, CLUSTER, DATA, EXPECT, EnvError, KEY_FILE, KEYS, SEEDS,
-    START_ALONE, VOTE, Variables, ZONE,
+    ADVERTISE, BIND, BOOTSTRAP, CERTIFICATE_FILES, CLUSTER, DATA, EXPECT, EnvError, HEALTH, KEY_FILE, KEYS,
+    SEEDS, START_ALONE, VOTE, Variables, ZONE,
 };
 use crate::start::skip::SKIP;
 
@@ -45,8 +45,9 @@ pub(super) fn check_names(variables: &Variables) -> Result<(), EnvError> {
 }
 
 fn settings() -> impl Iterator<Item = &'static str> {
-    [SEEDS, EXPECT, BOOTSTRAP, START_ALONE, VOTE, ZONE, SKIP, CLUSTER, BIND, ADVERTISE, DATA, KEY_FILE, KEYS]
+    [SEEDS, EXPECT, BOOTSTRAP, START_ALONE, VOTE, ZONE, HEALTH, SKIP, CLUSTER, BIND, ADVERTISE, DATA]
         .into_iter()
+        .chain([KEY_FILE, KEYS])
         .chain(CERTIFICATE_FILES)
 }
 

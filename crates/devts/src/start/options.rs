@@ -46,6 +46,7 @@ pub(crate) struct Options {
     pub(crate) start_alone: Option<bool>,
     pub(crate) vote: Option<bool>,
     pub(crate) zone: Option<String>,
+    pub(crate) enforce_health: Option<bool>,
     pub(crate) skip: Vec<u64>,
     /// Whether the node's process was configured from variables.
     pub(crate) has_variables: bool,
@@ -94,6 +95,7 @@ impl Options {
             start_alone: None,
             vote: None,
             zone: None,
+            enforce_health: None,
             remove_after: None,
             timeout: None,
             on_minority: OnMinority::default(),
@@ -140,6 +142,7 @@ impl Options {
             may_bootstrap: self.bootstrap.unwrap_or(true) && !self.may_start_alone(),
             may_vote: self.vote.unwrap_or(true),
             zone: self.zone.clone(),
+            enforces_health: self.enforce_health.unwrap_or(true),
             skip: self.skip.clone(),
             has_variables: self.has_variables,
             skipped_wait: self.skipped_wait.clone(),

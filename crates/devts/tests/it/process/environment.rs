@@ -2,6 +2,7 @@
 
 use super::Cache;
 use crate::common::ArcRuntime;
+use devts::__private::health::only_reports;
 use devts::Process;
 use devts::security::Keyring;
 use devts::sim::World;
@@ -68,13 +69,16 @@ async fn later_nodes_inherit_whether_they_may_bootstrap(runtime: ArcRuntime) {
 }
 
 async fn later_nodes_inherit_the_zone_and_whether_they_may_vote(runtime: ArcRuntime) {
-    let process = process(&[("DEVTS_VOTE", "Never"), ("DEVTS_ZONE", " \"Zürich 1\"\r")]);
+    let process =
+        process(&[("DEVTS_VOTE", "Never"), ("DEVTS_HEALTH", "report"), ("DEVTS_ZONE", " \"Zürich 1\"\r")]);
     let first = process.join(Cache).runtime(runtime).await.unwrap();
     let later = process.join(Cache).await.unwrap();
     for node in [first, later] {
         assert_eq!((node.may_vote(), node.zone()), (false, Some("Zürich 1")));
+        assert!(only_reports(&node));
     }
-    let own = process.join(Cache).vote(true).zone("b").await.unwrap();
+    let own = process.join(Cache).vote(true).zone("b").enforce_health(true).await.unwrap();
+    assert!(!only_reports(&own));
     assert_eq!((own.may_vote(), own.zone()), (true, Some("b")));
     let error = process.join(Cache).zone("").await.unwrap_err().to_string();
     assert!(error.starts_with("`zone` must be a name of 1 to 64 bytes"), "{error}");
@@ -124,7 +128,8 @@ async fn join_errors_name_the_variable(runtime: ArcRuntime) {
 #[test]
 fn invalid_variables_are_named() {
     let long_name = "n".repeat(256);
-    let cases: [(&[(&str, &str)], &str); 19] = [
+    let cases: [(&[(&str, &str)], &str); 20] = [
+        (&[("DEVTS_HEALTH", "off")], "DEVTS_HEALTH is \"off\": set it to `enforce` or `report`"),
         (&[("DEVTS_VOTES", "never")], "DEVTS_VOTES is not a setting of devts: rename it to DEVTS_VOTE"),
         (&[("DEVTS_VOTE", "no")], "DEVTS_VOTE is \"no\": set it to `auto` or `never`"),
         (&[("DEVTS_ZONE", "$(ZONE)")], "DEVTS_ZONE is \"$(ZONE)\": set it to a name"),
