@@ -67,7 +67,7 @@ impl Nodes {
         };
         match node.state {
             NodeState::Member if node.ready || node.kind == GUEST => "member".into(),
-            NodeState::Member => "member, without its state yet".into(),
+            NodeState::Member => "member, starting or stepped aside".into(),
             NodeState::Suspected => "suspected".into(),
             NodeState::Down => gone("down"),
             NodeState::Left => gone("gone"),

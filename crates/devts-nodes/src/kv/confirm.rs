@@ -2,11 +2,13 @@
 
 use super::name::replica_kind;
 use super::version::Version;
+use devts::__private::health::until_unready;
 use devts::errors::RequestError::{NoHandler, NotMember, PeerDown, PeerRestarted, Stopped, TooLarge};
 use devts::toolkit::Backoff;
 use devts::{Cluster, Event, Member, NodeId};
-use futures_util::future::join_all;
+use futures_util::future::{Either, join_all, select};
 use serde::{Deserialize, Serialize};
+use std::pin::pin;
 use std::time::Duration;
 
 /// How long other members have to confirm a write. An unreachable member is declared failed within 4 s, and
@@ -51,14 +53,17 @@ pub(super) async fn confirm_entries(cluster: &Cluster, writes: &[WriteId]) -> Ve
     }
 }
 
-/// Polls one member for each of the entries.
+/// Polls one member for each of the entries, unless it steps aside.
 async fn has_entries(cluster: &Cluster, member: NodeId, writes: &[WriteId], deadline: Duration) -> bool {
-    for write in writes {
-        if !has_entry(cluster, member, write, deadline).await {
-            return false;
+    let has_all = pin!(async {
+        for write in writes {
+            if !has_entry(cluster, member, write, deadline).await {
+                return false;
+            }
         }
-    }
-    true
+        true
+    });
+    !matches!(select(has_all, pin!(until_unready(cluster, member))).await, Either::Left((false, _)))
 }
 
 /// Polls a member until it has the entry or is gone. Returns `false` on timeout, or if a retry cannot

@@ -58,8 +58,9 @@ impl<'a, T> Writing<'a, T> {
     /// Makes the write wait until every current replica of the map has applied it. A read on any of them then
     /// returns this write or a later one.
     ///
-    /// A member that fails in the meantime is not waited for. Nodes that join later receive the write with
-    /// their snapshot.
+    /// A member that fails in the meantime is not waited for. Nor is one that has
+    /// [stepped aside](devts::Member::ready), whose instance does not serve until it has the write. Nodes that
+    /// join later receive the write with their snapshot.
     ///
     /// # Errors
     ///

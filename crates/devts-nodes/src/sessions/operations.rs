@@ -13,6 +13,7 @@ use super::users::{Ending, endings, fields};
 use crate::kv::error::KvError;
 use crate::session_policy::running::flush_policy;
 use async_trait::async_trait;
+use devts::__private::health::has_stepped_aside;
 use devts::toolkit::warn_throttled;
 use std::sync::Arc;
 use std::time::Duration;
@@ -135,6 +136,12 @@ impl SessionStore {
 
     /// Returns the state of a session, and the fields by which sessions have been ended.
     async fn look_up(&self, keys: &Arc<Keys>) -> Result<(Lookup, Vec<String>)> {
+        // Logouts do not wait for this instance meanwhile. After an error, the client keeps its cookie.
+        if has_stepped_aside(self.kv.node()) {
+            let text = "cannot load the session: this instance has stepped aside because it hung, and may be \
+                        missing logouts. Retry the request on another instance";
+            return Err(Error::Backend(text.into()));
+        }
         let keys = keys.clone();
         let found = self.kv.inspect(move |map, node| (look_up(map, &keys, node), fields(map))).await;
         found.map_err(|error| backend_error("read", error))

@@ -133,6 +133,9 @@ use tower_sessions_core::session_store::{Error, Result};
 /// A save after `Session::clear` fails if the id in the cookie has expired or is unknown, because a save
 /// cannot replace the id. Start a login with `flush` or `cycle_id`.
 ///
+/// An instance that has [stepped aside](devts::Member::ready) because it hung is not waited for. It fails to
+/// load or save any session until it has received all logouts.
+///
 /// Writes also fail if a live instance has not confirmed them within 10 s. The write is not rolled back in
 /// that case, and still reaches that instance.
 ///

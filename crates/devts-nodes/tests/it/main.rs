@@ -51,6 +51,7 @@ mod sessions_axum;
 mod sessions_bounds;
 mod sessions_durability;
 mod sessions_faults;
+mod sessions_hangs;
 mod sessions_logouts;
 mod sessions_overload;
 mod sessions_public_api;

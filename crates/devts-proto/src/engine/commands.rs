@@ -89,6 +89,14 @@ impl Engine {
         gossip::announce_self(&mut self.env);
     }
 
+    /// Reverts [`Engine::set_ready`]. Not part of the public API.
+    #[doc(hidden)]
+    pub fn withdraw_ready(&mut self) {
+        self.set_now(self.env.now);
+        self.env.members.change_me(|me| me.ready = false);
+        gossip::announce_self(&mut self.env);
+    }
+
     /// Declares that this node can restore snapshots.
     ///
     /// The engine may then report a gap for events that were emitted before this node joined, provided that a

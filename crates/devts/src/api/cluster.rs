@@ -344,18 +344,22 @@ impl Cluster {
     }
 
     /// Returns whether this node is known to be behind, because it is still receiving the events or the
-    /// snapshot that it missed during a partition.
+    /// snapshot that it missed during a partition, or has [stepped aside](crate::Member::ready).
     ///
     /// While this is `true`, the absence of something in the node's state proves nothing. `false` does not
     /// mean that the state is current: a node that is cut off cannot know what it is missing. The result is
     /// always `false` for a node without a `restore` or `merge` hook.
     pub fn is_catching_up(&self) -> bool {
-        self.core.catch_up.is_behind() || self.core.awaited.get().is_some()
+        let core = &self.core;
+        core.catch_up.is_behind()
+            || core.awaited.get().is_some()
+            || (core.accepts_snapshots && core.condition.is_aside())
     }
 
     /// Returns whether the disk with this node's [data directory](crate::Builder::data) is full.
     ///
     /// Until space is freed, the node cannot emit events and its [`Process`](crate::Process) is not ready.
+    /// The process still [serves](crate::Process::can_serve) if at least half of the node's peers do not.
     pub fn is_disk_full(&self) -> bool {
         self.core.is_disk_full()
     }

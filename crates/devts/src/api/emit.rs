@@ -198,9 +198,10 @@ impl<'a, E: Event> Emit<'a, E> {
     /// [kind](crate::Cluster::kind) has applied it: its handler has succeeded, or it has restored a snapshot
     /// that contains the event.
     ///
-    /// This normally takes one round trip, which concurrent calls share. A member that leaves or fails in the
-    /// meantime is no longer waited for. In a handler, use
-    /// [`Context::emit_everywhere`](crate::Context::emit_everywhere).
+    /// This normally takes one round trip, which concurrent calls share. A member that leaves, fails or
+    /// [steps aside](crate::Member::ready) in the meantime is no longer waited for. The instance of a member
+    /// that has stepped aside fails [`Process::can_serve`](crate::Process::can_serve) until that member has
+    /// handled the event. In a handler, use [`Context::emit_everywhere`](crate::Context::emit_everywhere).
     ///
     /// # Errors
     ///

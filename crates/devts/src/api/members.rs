@@ -5,7 +5,6 @@ use crate::members::info::{InfoError, encode_info};
 use crate::members::member::Member;
 use crate::members::views::{Membership, View};
 use crate::queues::command::Command;
-use crate::sync::lock;
 use serde::Serialize;
 use std::net::SocketAddr;
 use std::panic::Location;
@@ -30,7 +29,7 @@ impl Cluster {
     ///
     /// Each call site rotates through each set of matching members independently of all other calls.
     ///
-    /// Members that are still joining, are stopping or hang, and [guests](Member::is_guest) are
+    /// Members that are still joining, are stopping, hang or have a full disk, and [guests](Member::is_guest) are
     /// skipped, unless no other member matches.
     ///
     /// ```
@@ -53,7 +52,7 @@ impl Cluster {
             // This node's own entry in the view lags behind its `join` and `stop`.
             true => {
                 let is_running = core.joining.has_joined.load(Relaxed) && !core.is_stopping();
-                is_running && !member.is_guest() && lock(&core.hang).is_none()
+                is_running && !member.is_guest() && !core.is_unwell()
             }
             false => core.picks.is_available(member, now),
         };

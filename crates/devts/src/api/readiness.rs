@@ -3,11 +3,29 @@
 use crate::api::cluster::Cluster;
 use crate::node_core::NotReadyReason;
 use crate::sync::lock;
+use devts_proto::NodeId;
 use std::fmt;
 
 /// Returns whether [`Builder::enforce_health`](crate::Builder::enforce_health) is off for this node.
 pub fn only_reports(cluster: &Cluster) -> bool {
     !cluster.core.joining.settings.enforces_health
+}
+
+/// Returns whether this node may be missing events that were confirmed without it, because it has hung. Call
+/// it before reading the node's state, not after.
+pub fn has_stepped_aside(cluster: &Cluster) -> bool {
+    cluster.core.condition.is_aside()
+}
+
+/// Completes once `member` is in the view without being ready, and never if the node stops.
+pub async fn until_unready(cluster: &Cluster, member: NodeId) {
+    let mut changes = cluster.core.views.watch();
+    while changes.next().await.is_some() {
+        if cluster.view().member(member).is_some_and(|member| !member.ready) {
+            return;
+        }
+    }
+    std::future::pending().await
 }
 
 impl Cluster {

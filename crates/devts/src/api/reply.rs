@@ -101,6 +101,19 @@ impl Replier {
         }
     }
 
+    /// Like [`Replier::answer`], but a reply to a peer does not wait until this node's events are durable.
+    pub(crate) fn answer_urgently(mut self, reply: &dyn AnyValue) {
+        let mut body = Vec::new();
+        let value = ValueToSend::Unencoded(self.codec, reply);
+        match self.request() {
+            Some((to, request)) if encode::append(&mut body, [], &value, usize::MAX / 2).is_ok() => {
+                self.to = None;
+                self.core.command(Command::UrgentReply { to, request, body });
+            }
+            _ => self.answer(reply),
+        }
+    }
+
     fn put(&mut self, reply: &ValueToSend<'_, dyn AnyValue + '_>) -> Result<(), EncodeError> {
         match self.to {
             Some(Requester::Peer(to, request)) => self.answer_peer(to, request, reply),

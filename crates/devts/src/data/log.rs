@@ -51,9 +51,11 @@ pub(crate) struct Log {
     /// Whether a handler has emitted anything since the last peer event was recorded. It is outside the mutex
     /// because dispatch reads it after every event.
     has_reactions: AtomicBool,
-    /// The number of writes that the journal writer has started. It runs one at a time.
-    started_writes: AtomicU64,
-    ended_writes: AtomicU64,
+    /// How often the journal writer has started or ended a write. It runs one at a time, so the number is odd
+    /// during a write.
+    write_edges: AtomicU64,
+    /// The number of checkpoints that are being written to the disk.
+    checkpoint_writes: AtomicU64,
 }
 
 impl Log {
@@ -96,7 +98,10 @@ impl Log {
                 buffer.undeferred = number;
             }
             buffer.has_emitted |= turn == Some(true);
-            self.has_reactions.fetch_or(turn.is_some() && buffer.turn_kind == TurnKind::PeerEvents, Relaxed);
+            if turn.is_some() && buffer.turn_kind == TurnKind::PeerEvents {
+                self.has_reactions.store(true, Relaxed);
+                buffer.last_reaction = number;
+            }
             match buffer.turn_kind {
                 TurnKind::OwnEvents if turn == Some(true) => {
                     buffer.records.reactions(me, (number, number), None)
@@ -108,6 +113,12 @@ impl Log {
                 _ => {}
             }
         });
+    }
+
+    /// Notes that a concurrent handler has emitted this event. It may be handling a peer's event, whatever
+    /// dispatch is doing by now.
+    pub(crate) fn emitted_concurrently(&self, number: u64) {
+        lock(&self.buffer).last_reaction = number;
     }
 
     /// Records events of a peer after they have been handled, and marks the events that their handlers

@@ -201,7 +201,9 @@ fn had_space(result: io::Result<()>) -> io::Result<bool> {
 /// Writes a checkpoint concurrently with further commits. On failure, the older segments are kept.
 async fn write_checkpoint(host: Arc<impl WriterHost>, log: Arc<Log>, checkpoint: Started, state: Vec<u8>) {
     let stored = match checkpoint {
-        Ok(checkpoint) => on_disk(host.runtime().clone(), move || checkpoint.store(&state)).await,
+        Ok(checkpoint) => {
+            log.timing_checkpoint(on_disk(host.runtime().clone(), move || checkpoint.store(&state))).await
+        }
         Err(error) => Err(error),
     };
     if let Err(error) = &stored {

@@ -53,7 +53,7 @@ pub(crate) struct PositionQuery {
 pub(crate) struct Position {
     /// Whether the member's view showed the requester as ready, before the member read `last`.
     pub(crate) sees_ready: bool,
-    /// The sequence number of the last event that the member has emitted.
+    /// The sequence number of the last event that the member has emitted, and may have confirmed.
     pub(crate) last: u64,
 }
 

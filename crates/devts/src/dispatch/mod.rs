@@ -283,7 +283,10 @@ impl Dispatch {
             Item::RetryDonors => self.retry_donors().await,
             Item::CheckStateRequests => {}
             Item::Exchanged => self.exchanged().await,
-            Item::Awaited(done) => done.send(true),
+            // A node that has stepped aside also waits for a snapshot that may fill a reported gap.
+            Item::Awaited(done) => {
+                done.send(!(self.core.condition.is_aside() && self.transfer.is_searching()))
+            }
             Item::CaughtUp { round } => self.core.catch_up.complete(round),
             Item::Store => self.store_changes(),
             Item::Stopping => self.prepare_stop().await,

@@ -7,6 +7,7 @@ use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::Gate;
 use devts_proto::Instant;
+use devts_proto::engine::Outcome;
 use std::time::Duration;
 
 impl Driver {
@@ -91,6 +92,10 @@ impl Driver {
                 self.core.interests.remove(Some(to), request);
                 engine.reply(to, request, outcome, &bodies[body])
             }
+            Command::UrgentReply { to, request, body } => {
+                self.core.interests.remove(Some(to), request);
+                engine.reply(to, request, Outcome::Ok, &body)
+            }
             Command::ReplyOwn { tx, reply } => tx.send(reply),
             Command::Deferred { to, request } => engine.deferred(to, request),
             Command::OpenOwn(ends) => calls.channels.own.open(ends),
@@ -108,13 +113,16 @@ impl Driver {
                 engine.set_address(address);
                 self.own_info_changed();
             }
+            // It has waited for a disk that hung, and the watchdog decides when the node returns.
+            Command::SetReady if self.core.condition.is_aside() => {}
             Command::SetReady => {
                 engine.set_ready();
                 self.own_info_changed();
             }
             Command::SetAvailable(_) if self.stopping.is_some() => {}
-            Command::SetAvailable(true) => self.announce_availability(Availability::Available),
-            Command::SetAvailable(false) => self.announce_availability(Availability::Starting),
+            Command::SetAvailable(true) => self.announce_availability(Availability::Available, now),
+            Command::SetAvailable(false) => self.announce_availability(Availability::Starting, now),
+            Command::DiskFullChanged => self.renew_announcement(now),
             Command::RequestSnapshot { donor, request_id, vector, merge } => {
                 engine.ask_state(donor, request_id, vector, merge)
             }
@@ -153,7 +161,7 @@ impl Driver {
         // Only requests are refused for now. A node that uses Raft needs further sends from its peers to
         // complete the requests that it has accepted.
         self.engine.refuse_requests();
-        self.announce_availability(Availability::Stopping);
+        self.announce_availability(Availability::Stopping, now);
         self.end_all();
         self.items.push_back(Item::Stopping);
     }

@@ -147,7 +147,7 @@ pub(crate) struct Driver {
     watchdog: Watchdog,
     /// The engine's count of requests beyond the limit of a peer, at the last periodic check.
     requests_busy: u64,
-    /// What this node announces, unless the node hangs.
+    /// What this node announces, unless the node is unwell.
     availability: Availability,
     isolation: Isolation,
     reunion: Reunion,
@@ -319,7 +319,7 @@ impl Driver {
 
     fn do_periodic_checks(&mut self, now: Instant) {
         self.checks_at = now + WATCHDOG_INTERVAL;
-        self.watch_for_hangs(now);
+        self.watch_health(now);
         self.watch_isolation(now);
         self.log_survivors(now);
         self.note_ended(now);

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// dropped the events, for example if their origin has expired.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What a starting node is waiting for.
+/// What a starting node is waiting for, or one that returns after it has stepped aside.
 #[derive(Debug)]
 pub(super) struct StartupWait {
     goal: Goal,

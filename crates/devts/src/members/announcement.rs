@@ -59,9 +59,9 @@ pub(crate) enum Availability {
     Starting,
     Available,
     Stopping,
-    /// The node has hung for this many minutes. Peers read it as `Starting`, and the number only makes
-    /// each repetition a change.
-    Hung(u64),
+    /// The node hangs or has a full disk, in this minute of its clock. Peers read it as `Starting`, and the
+    /// number only makes each repetition a change.
+    Unwell(u64),
 }
 
 impl Announcement {
@@ -86,7 +86,7 @@ impl Announcement {
             Self::Availability(Availability::Starting) => (UNAVAILABLE, STARTING.into()),
             Self::Availability(Availability::Available) => (UNAVAILABLE, String::new()),
             Self::Availability(Availability::Stopping) => (UNAVAILABLE, STOPPING.into()),
-            Self::Availability(Availability::Hung(minutes)) => (UNAVAILABLE, format!("hangs {minutes}")),
+            Self::Availability(Availability::Unwell(minute)) => (UNAVAILABLE, format!("unwell {minute}")),
             Self::Status { key, value } => return (key, value),
             Self::MessageSchemas { kind, schemas } => return (kind, schemas),
         };
@@ -133,7 +133,7 @@ impl Announcement {
 #[cfg(test)]
 mod tests {
     use super::Announcement::{self, *};
-    use super::Availability::{Available, Hung, Starting, Stopping};
+    use super::Availability::{Available, Starting, Stopping, Unwell};
     use std::time::Duration;
 
     fn decode(key: &str, text: &str) -> Option<Announcement> {
@@ -167,7 +167,7 @@ mod tests {
     fn unknown_texts_are_read_as_in_0_1_2() {
         assert_eq!(decode("state gaps", "many"), None);
         assert_eq!(decode("unavailable", "busy"), Some(Availability(Starting)));
-        let (key, text) = Availability(Hung(60)).encode();
+        let (key, text) = Availability(Unwell(60)).encode();
         assert_eq!(decode(&key, &text), Some(Availability(Starting)));
         assert_eq!(decode("encoding state", "half"), Some(EncodingSnapshot(Some(Duration::ZERO))));
     }

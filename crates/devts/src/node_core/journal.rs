@@ -2,6 +2,7 @@
 
 use super::{Cause, Core};
 use crate::data::writer::WriterHost;
+use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
 use devts_rt::Runtime;
 use log::Level;
@@ -33,6 +34,7 @@ impl WriterHost for Core {
     }
 
     fn disk_full_changed(&self, is_full: bool) {
+        self.command(Command::DiskFullChanged);
         if is_full {
             let line = "the disk is full: this node cannot emit events until space is freed";
             self.log_line(Level::Error, "devts", line);

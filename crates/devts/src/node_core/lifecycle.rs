@@ -106,12 +106,14 @@ impl Core {
                 "it is catching up on the events that it missed while it was cut off",
             ));
         }
-        if self.is_disk_full() {
-            return Some(NotReadyReason::cannot_serve("its disk is full"));
-        }
+        // It can still serve reads, which is better than nothing if the peers are no better off.
+        let full_disk = self.is_disk_full().then(|| NotReadyReason {
+            reason: "its disk is full".into(),
+            can_serve: self.do_most_peers_serve() == Some(false),
+        });
         let marked = lock(&self.not_ready_reason).clone();
-        let hang = lock(&self.hang).clone();
-        hang.into_iter().chain(marked).min_by_key(|objection| objection.can_serve)
+        let objections = [full_disk, self.condition.objection(), marked];
+        objections.into_iter().flatten().min_by_key(|objection| objection.can_serve)
     }
 
     /// Returns whether all of the node's tasks have exited.

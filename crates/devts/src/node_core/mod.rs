@@ -4,6 +4,7 @@
 pub(crate) mod addresses;
 mod between_steps;
 mod catch_up;
+mod condition;
 mod driver_waker;
 pub(crate) mod grace;
 pub(crate) mod join_error;
@@ -40,6 +41,7 @@ use crate::members::views::Views;
 use crate::node_core::addresses::Addresses;
 use crate::node_core::between_steps::BetweenSteps;
 use crate::node_core::catch_up::CatchUp;
+use crate::node_core::condition::Condition;
 use crate::node_core::driver_waker::DriverWaker;
 use crate::node_core::joining::JoinState;
 use crate::node_core::lifecycle::Lifecycle;
@@ -84,8 +86,7 @@ pub(crate) struct Core {
     pub(crate) joining: JoinState,
     /// Set by `Cluster::mark_not_ready` and `Cluster::mark_degraded`.
     pub(crate) not_ready_reason: Mutex<Option<NotReadyReason>>,
-    /// Set by the driver's watchdog while a turn or a write to the journal does not complete.
-    pub(crate) hang: Mutex<Option<NotReadyReason>>,
+    pub(crate) condition: Condition,
     /// The values of `toolkit::extension`.
     pub(crate) extensions: Mutex<SortedMap<TypeId, Arc<dyn Any + Send + Sync>>>,
     pub(crate) kind: String,
@@ -210,7 +211,7 @@ impl Core {
             addresses: parts.addresses,
             joining: parts.joining,
             not_ready_reason: Mutex::new(None),
-            hang: Mutex::new(None),
+            condition: Condition::default(),
             extensions: Mutex::default(),
             kind: parts.kind,
             origins: parts.origins,

@@ -6,6 +6,7 @@ use crate::diagnostics::queries::is_query;
 use crate::message::applied::Emitted;
 use crate::message::definitions::{self, EventType};
 use crate::message::event::Event;
+use crate::node_core::turn;
 use crate::queues::command::{CallKind, Command};
 use crate::queues::endpoint::Opening;
 use crate::queues::mailbox::{Item, RequestTimes, RequestToSelf};
@@ -239,7 +240,13 @@ impl Core {
         caller: Caller<'_>,
     ) -> Result<(bool, u64), Refused> {
         let (is_first, number, encoded) = outbox.emit(ty, event, to_self, caller)?;
-        self.log.iter().for_each(|log| log.emitted(number, encoded, self.in_turn().then_some(!to_self)));
+        if let Some(log) = &self.log {
+            let turn = turn::current(self);
+            log.emitted(number, encoded, turn.map(|_| !to_self));
+            if turn.is_some_and(|turn| turn.concurrent) {
+                log.emitted_concurrently(number);
+            }
+        }
         if to_self {
             // Queued under the outbox lock, so that this node handles its own events in sequence order.
             self.mailbox.push_own_event(number, encoded);

@@ -81,6 +81,12 @@ pub(crate) enum Command {
         outcome: Outcome,
         body: Body,
     },
+    /// A successful reply that reveals nothing which a crash could undo.
+    UrgentReply {
+        to: Life,
+        request: RequestId,
+        body: Vec<u8>,
+    },
     /// The reply to a request from this node to itself.
     ReplyOwn {
         tx: Sender<Replied>,
@@ -110,6 +116,8 @@ pub(crate) enum Command {
     SetReady,
     /// Announces whether a starting node serves requests. Has no effect on a node that is stopping.
     SetAvailable(bool),
+    /// The disk has filled up, or has free space again.
+    DiskFullChanged,
     RequestSnapshot {
         donor: NodeId,
         request_id: u64,
@@ -165,8 +173,11 @@ impl Command {
     /// Returns whether the command may overtake events that are waiting for their fsync. This is safe for
     /// commands that send peers no results of handlers, since those results could be lost in a crash.
     pub(crate) fn is_urgent(&self) -> bool {
-        use Command::{Drained, Query, Stats, Stop, Why};
-        matches!(self, Query { .. } | Stats(_) | Why { .. } | Stop | Drained)
+        use Command::{DiskFullChanged, Drained, Query, Stats, Stop, UrgentReply, Why};
+        matches!(
+            self,
+            UrgentReply { .. } | DiskFullChanged | Query { .. } | Stats(_) | Why { .. } | Stop | Drained
+        )
     }
 }
 

@@ -1,7 +1,8 @@
-//! Tests what the probes and the peers make of a node whose handler or disk hangs. Runs in virtual time.
+//! Tests what the probes and the peers make of a node whose handler or disk hangs, or whose disk is slow or
+//! full. Runs in virtual time.
 
 use devts::sim::{Machine, World};
-use devts::{Context, Event, Node, NodeHandle, Process, Result};
+use devts::{Builder, Context, Event, Node, NodeHandle, Process, Result};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const FSYNC_BYTES: u64 = 4096;
 
 /// Waits for a database for this long.
-#[derive(Serialize, Deserialize, Event)]
+#[derive(Clone, Serialize, Deserialize, Event)]
 #[event("rooms.query", reply = ())]
 struct Query(Duration);
 
@@ -18,7 +19,13 @@ struct Query(Duration);
 #[event("rooms.opened")]
 struct Opened;
 
-struct Rooms;
+/// Its handler emits [`Opened`].
+#[derive(Serialize, Deserialize, Event)]
+#[event("rooms.knocked")]
+struct Knocked;
+
+/// The number of rooms that other nodes have opened.
+struct Rooms(u32);
 
 #[devts::node("rooms")]
 impl Node for Rooms {
@@ -28,15 +35,24 @@ impl Node for Rooms {
     }
 
     #[on]
-    fn opened(&mut self, _: Opened) {}
+    fn opened(&mut self, _: Opened) {
+        self.0 += 1;
+    }
+
+    #[on]
+    fn knocked(&mut self, _: Knocked, cx: &mut Context<Self>) {
+        cx.emit(Opened).unwrap();
+    }
 
     #[snapshot]
-    fn snapshot(&self) -> u8 {
-        0
+    fn snapshot(&self) -> u32 {
+        self.0
     }
 
     #[restore]
-    fn restore(&mut self, _: u8) {}
+    fn restore(&mut self, opened: u32) {
+        self.0 = opened;
+    }
 }
 
 struct Instance {
@@ -56,6 +72,26 @@ impl Instance {
         (0..3).any(|_| self.node.pick_node(|_| true).unwrap().id == other.node.id())
     }
 
+    /// Returns whether the other instance is ready in the view of this one.
+    fn counts_on(&self, other: &Instance) -> bool {
+        self.node.view().member(other.node.id()).unwrap().ready
+    }
+
+    /// Lets the handler of the other instance hang, and a request expire there.
+    async fn block(&self, other: &Instance, time: Duration) -> Result {
+        self.node.send(other.node.id(), Query(time)).await?;
+        self.node.sleep(SECOND).await;
+        assert!(self.node.request(other.node.id(), Query(Duration::ZERO)).await.unwrap_err().is_timeout());
+        Ok(())
+    }
+
+    async fn fill_disk(&self) {
+        self.host.disk().set_full(true);
+        while !self.node.is_disk_full() {
+            _ = self.node.emit(Opened).await;
+        }
+    }
+
     /// Makes each fsync take about this many seconds, and starts one.
     fn write_slowly(&self, world: &World, seconds: u64) {
         self.host.disk().set_speed(Some(FSYNC_BYTES / seconds));
@@ -65,17 +101,24 @@ impl Instance {
 }
 
 fn with_instances(directory: Option<&str>, test: impl AsyncFnOnce(&World, &[Instance]) -> Result) {
+    let configure = |builder: Builder<Rooms>| match directory {
+        Some(directory) => builder.data(directory),
+        None => builder,
+    };
+    with_configured(configure, test);
+}
+
+fn with_configured(
+    configure: impl Fn(Builder<Rooms>) -> Builder<Rooms>,
+    test: impl AsyncFnOnce(&World, &[Instance]) -> Result,
+) {
     let world = World::new(1);
     let scenario = async {
         let mut instances = Vec::new();
         for name in ["n0", "n1", "n2"] {
             let host = world.machine(name);
             let process = Process::new("n0:4000").with_runtime(host.clone());
-            let builder = process.join(Rooms).bind(4000);
-            let node = match directory {
-                Some(directory) => builder.data(directory).await?,
-                None => builder.await?,
-            };
+            let node = configure(process.join(Rooms(0)).bind(4000)).await?;
             instances.push(Instance { node, process, host });
         }
         world.sleep(SECOND).await;
@@ -101,7 +144,7 @@ fn hung_node_is_not_ready_nor_picked_and_stops_serving_once_a_request_expires() 
             world.sleep(10 * SECOND).await;
             assert!(hung.probes() == (false, false) && !peer.picks(hung) && !hung.picks(hung));
         }
-        world.sleep(30 * SECOND).await;
+        world.sleep(40 * SECOND).await; // the hang ends, and then its probation
         assert!(hung.probes() == (true, true) && peer.picks(hung));
         Ok(())
     });
@@ -187,6 +230,156 @@ fn second_hang_does_not_put_an_instance_back_into_service() {
             world.sleep(SECOND).await;
         }
         assert!(hung.process.ready().unwrap_err().to_string().contains("a write to its disk"));
+        Ok(())
+    });
+}
+
+#[test]
+fn node_whose_handler_hangs_loses_its_keys_and_returns_with_all_confirmed_events() {
+    with_instances(None, async |world, instances| {
+        let [peer, _, hung] = instances else { unreachable!() };
+        let start = world.now();
+        peer.block(hung, 200 * SECOND).await?;
+        world.sleep(start + 70 * SECOND - world.now()).await;
+        assert!(peer.counts_on(hung), "a long turn may be intended");
+        world.sleep(10 * SECOND).await;
+        let mut confirmed = 0;
+        while hung.probes() != (true, true) {
+            assert!(world.now() < start + 215 * SECOND, "{:?}", hung.process.ready());
+            peer.node.request_owner("rooms", format!("{confirmed}"), Query(Duration::ZERO)).await?;
+            peer.node.emit(Opened).everywhere().timeout(SECOND).await?;
+            confirmed += 1;
+            world.sleep(SECOND / 10).await;
+        }
+        assert!(peer.counts_on(hung));
+        assert_eq!(hung.node.with(|rooms, _| rooms.0).await?, confirmed);
+        Ok(())
+    });
+}
+
+#[test]
+fn wait_in_progress_ends_as_soon_as_its_member_steps_aside() {
+    with_instances(None, async |world, instances| {
+        let [peer, _, hung] = instances else { unreachable!() };
+        peer.block(hung, 600 * SECOND).await?;
+        let confirmed = async {
+            peer.node.emit(Opened).everywhere().timeout(300 * SECOND).await.unwrap();
+            world.now()
+        };
+        let stepped_aside = async {
+            while peer.counts_on(hung) && world.now() < 300 * SECOND {
+                world.sleep(SECOND / 100).await;
+            }
+            world.now()
+        };
+        let (confirmed_at, aside_at) = futures_util::future::join(confirmed, stepped_aside).await;
+        assert!(confirmed_at.abs_diff(aside_at) <= SECOND / 100, "{confirmed_at:?}, {aside_at:?}");
+        Ok(())
+    });
+}
+
+#[test]
+fn node_returns_although_the_disk_of_a_peer_has_begun_to_hang() {
+    with_instances(Some("rooms"), async |world, instances| {
+        let [peer, second, first] = instances else { unreachable!() };
+        first.write_slowly(world, 64);
+        world.sleep(30 * SECOND).await;
+        first.host.disk().set_speed(None);
+        second.write_slowly(world, 512);
+        world.sleep(30 * SECOND).await;
+        assert!(!peer.counts_on(first) && peer.counts_on(second), "most nodes stay");
+        world.sleep(30 * SECOND).await;
+        assert_eq!(first.probes(), (true, true));
+        assert!(peer.counts_on(first) && !peer.counts_on(second));
+        Ok(())
+    });
+}
+
+#[test]
+fn node_does_not_return_between_writes_that_all_stall() {
+    with_instances(Some("rooms"), async |world, instances| {
+        let [peer, _, hung] = instances else { unreachable!() };
+        for second in 0..200 {
+            hung.write_slowly(world, 20);
+            world.sleep(SECOND).await;
+            assert!(second < 20 || !peer.counts_on(hung), "after {second} s");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn joiner_waits_for_the_state_of_a_node_that_has_stepped_aside() {
+    with_instances(None, async |world, instances| {
+        let [hung, peer, other] = instances else { unreachable!() };
+        peer.node.emit(Opened).everywhere().await?;
+        peer.block(hung, 100 * SECOND).await?;
+        world.sleep(80 * SECOND).await;
+        assert!(!peer.counts_on(hung));
+        peer.process.stop().await?;
+        other.process.stop().await?;
+        let process = Process::new("n0:4000").with_runtime(world.machine("n3"));
+        let joiner = process.join(Rooms(0)).bind(4000).timeout(60 * SECOND).await?;
+        assert_eq!(joiner.with(|rooms, _| rooms.0).await?, 1);
+        world.sleep(20 * SECOND).await;
+        assert_eq!(hung.probes(), (true, true));
+        Ok(())
+    });
+}
+
+#[test]
+fn node_that_only_reports_its_health_keeps_its_duties() {
+    with_configured(
+        |builder| builder.data("rooms").enforce_health(false),
+        async |world, instances| {
+            let [peer, _, hung] = instances else { unreachable!() };
+            hung.write_slowly(world, 256);
+            peer.block(hung, 200 * SECOND).await?;
+            for _ in 0..15 {
+                world.sleep(10 * SECOND).await;
+                assert_eq!(hung.probes(), (true, false));
+                assert!(peer.counts_on(hung) && peer.picks(hung) && hung.picks(hung));
+            }
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn slow_disk_delays_a_confirmation_only_if_the_handler_has_emitted() {
+    with_instances(Some("rooms"), async |world, instances| {
+        let [peer, _, slow] = instances else { unreachable!() };
+        for _ in 0..5 {
+            slow.write_slowly(world, 4);
+            world.sleep(SECOND).await;
+            peer.node.emit(Opened).everywhere().timeout(SECOND).await?;
+        }
+        world.sleep(20 * SECOND).await;
+        assert!(peer.node.emit(Knocked).everywhere().timeout(3 * SECOND).await.is_err());
+        Ok(peer.node.emit(Opened).everywhere().await?)
+    });
+}
+
+#[test]
+fn instance_with_a_full_disk_serves_only_if_most_peers_are_no_better_off() {
+    with_instances(Some("rooms"), async |world, instances| {
+        let [first, second, third] = instances else { unreachable!() };
+        let probes = || Vec::from_iter(instances.iter().map(Instance::probes));
+        first.fill_disk().await;
+        world.sleep(SECOND / 10).await;
+        assert_eq!(probes(), [(false, false), (true, true), (true, true)]);
+        assert!(third.counts_on(first) && !third.picks(first));
+        second.fill_disk().await;
+        world.sleep(SECOND / 10).await;
+        assert_eq!(probes(), [(true, false), (true, false), (true, true)]);
+        third.fill_disk().await;
+        for _ in 0..300 {
+            assert_eq!(probes(), [(true, false); 3]);
+            world.sleep(SECOND).await;
+        }
+        instances.iter().for_each(|instance| instance.host.disk().set_full(false));
+        world.sleep(3 * SECOND).await;
+        assert!(probes() == [(true, true); 3] && third.picks(first));
         Ok(())
     });
 }

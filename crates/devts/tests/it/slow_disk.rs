@@ -362,3 +362,26 @@ fn turns_without_events_encode_a_large_state_rarely() {
     });
     outcome.unwrap();
 }
+
+#[test]
+fn checkpoint_hangs_only_if_it_takes_much_longer_than_its_size_explains() {
+    for (speed, hangs) in [(4 << 20, false), (2 << 20, true)] {
+        let world = World::new(1);
+        let scenario = async {
+            let host = world.machine("n0");
+            let process = devts::Process::new(()).with_runtime(host.clone());
+            let node = process.join(Archive(vec![7; 48 << 20].into())).data("archive").await.unwrap();
+            world.sleep(5 * SECOND).await;
+            host.disk().set_speed(Some(speed));
+            node.with(|_, cx| devts::toolkit::request_checkpoint(cx)).await.unwrap();
+            let mut has_hung = false;
+            for _ in 0..40 {
+                world.sleep(SECOND).await;
+                has_hung |= process.ready().is_err();
+            }
+            assert_eq!(has_hung, hangs, "{speed} bytes a second");
+            process.ready().unwrap();
+        };
+        world.block_on(scenario).unwrap();
+    }
+}

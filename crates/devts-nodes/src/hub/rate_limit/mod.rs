@@ -15,6 +15,8 @@
 //! A stopping hub removes itself from the roster, and stays until it has swept. If the hubs do not agree
 //! before a request is about to time out, the hub that has the request decides with the bucket that it has.
 //! A refund fails instead, because the bucket that arrives later could undo it.
+//!
+//! A hub that has stepped aside is in no roster, so its keys start with full buckets, as after a failure.
 
 mod batches;
 mod bucket;

@@ -43,7 +43,7 @@ impl RateLimits {
         let owner = self.roster.owner(pending.id.placement).node;
         if owner == cx.id() && self.roster.unswept().next().is_none() {
             self.decide(pending, cx);
-        } else if pending.deadline <= cx.now() {
+        } else if pending.deadline <= cx.now() && (owner == cx.id() || !self.roster.is_aside) {
             self.decide_unconfirmed(pending, cx);
         } else if owner == cx.id() && self.waiting.len() < MAX_WAITING {
             self.waiting.push(pending);

@@ -3,6 +3,7 @@
 use super::events::Progress;
 use super::route::Bypassed;
 use super::waiting::Ticket;
+use devts::__private::health::has_stepped_aside;
 use devts::errors::RequestError;
 use devts::membership::Life;
 use devts::toolkit::owner_rank;
@@ -29,6 +30,8 @@ pub(super) struct Roster {
     pub(super) epoch: u64,
     /// Whether the view has another hub that is not ready yet.
     pub(super) has_joiner: bool,
+    /// Whether this hub has stepped aside, so that the peers have left it out of their rosters.
+    pub(super) is_aside: bool,
     /// The other ready hubs of the view.
     pub(super) peers: BTreeMap<Life, Peer>,
     owners: Vec<Life>,
@@ -47,6 +50,8 @@ impl Roster {
         }
         let mut previous = std::mem::take(&mut self.peers);
         self.has_joiner = false;
+        // A hub that has just joined is not ready in its own view either.
+        self.is_aside = view.member(cluster.id()).is_some_and(|hub| !hub.ready) && has_stepped_aside(cluster);
         let hubs = view.iter().filter(|member| member.kind == cluster.kind() && !member.is_guest());
         for hub in hubs.filter(|hub| hub.id != cluster.id()) {
             if hub.ready {
@@ -127,7 +132,9 @@ impl Roster {
     fn select_owners(&mut self, cluster: &Cluster) {
         let boot = cluster.view().member(cluster.id()).map_or(0, |member| member.boot);
         let mut hubs: Vec<_> = self.peers.iter().map(|(life, peer)| (*life, peer.is_leaving())).collect();
-        hubs.push((Life { node: cluster.id(), boot }, self.progress.is_leaving));
+        if !self.is_aside || hubs.is_empty() {
+            hubs.push((Life { node: cluster.id(), boot }, self.progress.is_leaving));
+        }
         // If all hubs are leaving, they keep their keys for the checks of their last work.
         if hubs.iter().any(|(_, is_leaving)| !is_leaving) {
             hubs.retain(|(_, is_leaving)| !is_leaving);

@@ -217,3 +217,22 @@ fn within_limit(allowed: &mut Allowed) -> std::result::Result<(), String> {
     }
     Ok(())
 }
+
+#[test]
+fn hub_that_has_stepped_aside_decides_nothing_and_gets_the_current_bucket_back() {
+    scenario(async |s| {
+        let [hung, first, second] = owner_first(&s);
+        let hang = s.hub(hung).node().call(|_, cx| Box::pin(cx.sleep(100 * SECOND)));
+        s.cluster.world().spawn(async move { hang.await.unwrap() });
+        s.sleep(SECOND).await;
+        assert!(allowed(&s, &[first], 1).await.is_err());
+        s.sleep(80 * SECOND).await;
+        assert_eq!(allowed(&s, &[first, second, hung], 10).await?, 5);
+        for _ in 0..400 {
+            s.sleep(100 * MILLISECOND).await;
+            assert_eq!(allowed(&s, &[hung, first, second], 1).await?, 0);
+        }
+        assert_eq!(owner_first(&s)[0], hung);
+        Ok(())
+    });
+}

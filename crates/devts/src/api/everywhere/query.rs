@@ -1,6 +1,7 @@
-//! Queries a member until it has reported on some events, or is gone.
+//! Queries a member until it has reported on some events, is gone or has stepped aside.
 
 use crate::api::cluster::Cluster;
+use crate::api::readiness::until_unready;
 use crate::api::request::RequestError::{NoHandler, NotMember, PeerDown, PeerRestarted, Stopped};
 use crate::members::member::Member;
 use crate::message::applied::{AppliedQuery, UnappliedCause};
@@ -8,6 +9,8 @@ use crate::node_core::rounds::{Response, Responses};
 use crate::sync::backoff::Backoff;
 use crate::sync::lock;
 use devts_proto::Life;
+use futures_util::future::{Either, select};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +18,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_m
 
 /// Returns the other members of this node's kind that are ready.
 ///
-/// A member that is not ready serves nothing yet, and may be waiting for a snapshot for a long time.
+/// A member that is not ready serves nothing, and may hang or wait for a snapshot for a long time.
 pub(super) fn peers(cluster: &Cluster) -> Vec<Life> {
     let is_peer =
         |member: &&Member| member.kind == cluster.kind() && member.ready && member.id != cluster.id();
@@ -24,20 +27,42 @@ pub(super) fn peers(cluster: &Cluster) -> Vec<Life> {
 
 /// Adds the response of a member to `responses`. The callers own the time limits, so this retries for as long
 /// as one of them has a reference to `responses` too.
+///
+/// A peer that steps aside gets no entry, so that it is waited for again if it returns in the meantime.
 pub(super) async fn query_member(
     cluster: &Cluster,
     member: Life,
     query: &AppliedQuery,
     responses: &Arc<Responses>,
 ) {
+    let response = pin!(retry(cluster, member, query, responses));
+    let response = if member.node == cluster.id() {
+        response.await
+    } else {
+        match select(response, pin!(until_unready(cluster, member.node))).await {
+            Either::Left((response, _)) => response,
+            Either::Right(_) => None,
+        }
+    };
+    if let Some(response) = response {
+        lock(responses).insert(member, response);
+    }
+}
+
+async fn retry(
+    cluster: &Cluster,
+    member: Life,
+    query: &AppliedQuery,
+    responses: &Arc<Responses>,
+) -> Option<Response> {
     let mut backoff = BACKOFF;
     while Arc::strong_count(responses) > 1 {
         if let Some(response) = attempt(cluster, member, query).await {
-            lock(responses).insert(member, response);
-            return;
+            return Some(response);
         }
         cluster.sleep(backoff.next_delay()).await;
     }
+    None
 }
 
 async fn attempt(cluster: &Cluster, member: Life, query: &AppliedQuery) -> Option<Response> {

@@ -95,6 +95,8 @@ pub(super) struct Buffer {
     pub(super) durable: u64,
     /// The sequence number of this node's last event whose fsync is not deferred.
     pub(super) undeferred: u64,
+    /// The sequence number of the last event that a handler of a peer's event has emitted.
+    pub(super) last_reaction: u64,
     /// The last time record in `records`, in milliseconds.
     pub(super) time: Option<u64>,
     /// How many bytes of `records` may wait for their fsync.

@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Duration;
 
-/// The assumed write throughput of a checkpoint. It extends the stop timeout, which a large state would
-/// otherwise exceed.
+/// The assumed write throughput of a checkpoint. It extends the stop timeout and the time after which the
+/// write hangs, which a large state would otherwise exceed.
 const CHECKPOINT_BYTES_PER_SECOND: usize = 8 << 20;
 
 impl Log {
@@ -30,10 +30,26 @@ impl Log {
         lock(&self.buffer).is_idle()
     }
 
-    /// Returns a number that identifies the write in progress.
-    pub(crate) fn running_write(&self) -> Option<u64> {
-        let started = self.started_writes.load(Relaxed);
-        (started > self.ended_writes.load(Relaxed)).then_some(started)
+    /// Returns the sequence number of this node's last durable event.
+    pub(crate) fn last_durable(&self) -> u64 {
+        lock(&self.buffer).durable
+    }
+
+    /// Returns whether all events that handlers have emitted in reaction to peers' events are durable.
+    pub(crate) fn are_reactions_durable(&self) -> bool {
+        let buffer = lock(&self.buffer);
+        buffer.durable >= buffer.last_reaction
+    }
+
+    /// Returns a number that identifies the write in progress, and the time that its size explains.
+    ///
+    /// A checkpoint counts as a new write after each append, because that shows that the disk works.
+    pub(crate) fn running_write(&self) -> Option<(u64, Duration)> {
+        let edges = self.write_edges.load(Relaxed);
+        if edges % 2 == 1 {
+            return Some((edges, Duration::ZERO));
+        }
+        (self.checkpoint_writes.load(Relaxed) > 0).then(|| (edges, self.time_for_checkpoint()))
     }
 
     /// Returns whether every handled event was either recorded or is covered by a durable checkpoint.
@@ -150,12 +166,20 @@ impl Log {
 
     /// Reports the start of a write, for [`Log::running_write`].
     pub(crate) fn write_started(&self) {
-        self.started_writes.fetch_add(1, Relaxed);
+        self.write_edges.fetch_add(1, Relaxed);
     }
 
     /// Reports that the running write has returned, with any result.
     pub(crate) fn write_ended(&self) {
-        self.ended_writes.fetch_add(1, Relaxed);
+        self.write_edges.fetch_add(1, Relaxed);
+    }
+
+    /// Runs the write of a checkpoint, so that [`Log::running_write`] reports it.
+    pub(crate) async fn timing_checkpoint<T>(&self, write: impl Future<Output = T>) -> T {
+        self.checkpoint_writes.fetch_add(1, Relaxed);
+        let result = write.await;
+        self.checkpoint_writes.fetch_sub(1, Relaxed);
+        result
     }
 
     /// Reports that this node's events up to `emitted` are written, and that only their deferred fsync is

@@ -61,7 +61,9 @@ impl Candidates {
     /// Returns the members that may have the missing events of `origin`, in request order.
     pub(super) fn donors_after_gap(&self, view: &View, origin: Life) -> Vec<Life> {
         let mut donors: Vec<Life> = self.ready_donors(view).collect();
-        if donors.is_empty() {
+        // A joiner would take the request of a node that has stepped aside for that of another joiner, and
+        // could start without a state: see `super::joiners`.
+        if donors.is_empty() && !self.core.condition.is_aside() {
             // A node that restarts from its disk announces its events before it is ready.
             donors.extend(view.iter().map(Member::life).filter(|life| self.may_be_donor(view, *life)));
         }

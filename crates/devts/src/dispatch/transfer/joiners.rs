@@ -13,7 +13,8 @@
 //! fetching a snapshot from a ready member, exchanging stored events, or running its `joined` hook.
 //!
 //! A joiner with a recovered state needs no order. It is ready as soon as no other donor is, and its search
-//! always ends.
+//! always ends. A member that has stepped aside is not ready either, but sends no request to a joiner, and so
+//! is waited for.
 
 use super::search::{Purpose, Search};
 use crate::dispatch::Dispatch;

@@ -106,6 +106,10 @@ impl StateTransfer {
         self.search.as_ref().is_some_and(|search| search.merging)
     }
 
+    pub(super) fn is_searching(&self) -> bool {
+        self.search.is_some()
+    }
+
     pub(super) fn set_own_unread_rank(&mut self, rank: UnreadRank) {
         self.repairs.own_rank = rank;
     }

@@ -1,0 +1,104 @@
+//! Applies the model of [`health`](crate::health) to a node whose turn or write to the journal does not
+//! complete.
+//!
+//! A node that *hangs* in this way stays a member, because its driver keeps sending heartbeats. So it reports
+//! that it is not ready, and announces that it is unavailable. If most peers of its kind serve, it goes on to
+//! be behind, which takes its instance out of the load balancer, and to fail, which makes it step [`aside`].
+
+mod aside;
+mod symptoms;
+
+use super::Driver;
+use crate::health::{Health, State};
+use crate::members::announcement::{Announcement, Availability};
+use crate::node_core::NotReadyReason;
+use aside::Standing;
+use devts_proto::Instant;
+use log::Level;
+use std::sync::atomic::Ordering::Relaxed;
+use symptoms::Timings;
+
+#[derive(Default)]
+pub(super) struct Watchdog {
+    timings: Timings,
+    health: Health,
+    standing: Standing,
+    /// The minute in which the node last announced that it is unwell, unless it has revoked that.
+    announced_minute: Option<u64>,
+}
+
+impl Driver {
+    pub(super) fn watch_health(&mut self, now: Instant) {
+        self.watchdog.timings.check(&self.core, now);
+        // The hooks of a start and of a stop may take long, and the node serves nothing then.
+        if self.core.joining.has_joined.load(Relaxed) && self.stopping.is_none() {
+            let hang = self.watchdog.timings.report_hang(&self.core, now);
+            let state = self.review_health(now);
+            self.review_standing(state == State::Failed);
+            self.core.condition.set_objection(objection(state, hang, self.core.condition.is_aside()));
+        }
+        self.renew_announcement(now);
+    }
+
+    /// Logs a change of the state, and returns the state on which the node acts.
+    fn review_health(&mut self, now: Instant) -> State {
+        let Watchdog { timings, health, .. } = &mut self.watchdog;
+        let before = health.state();
+        let state = health.review(timings.symptoms(&self.core, before), now.since_origin());
+        let is_enforced = self.core.joining.settings.enforces_health;
+        if state != before {
+            let (level, text) = describe(state, is_enforced);
+            self.core.log_line(level, "devts::node", text);
+        }
+        if is_enforced { state } else { State::Well }
+    }
+
+    /// Announces whether this node serves requests. Being unwell overrides that it does.
+    pub(super) fn announce_availability(&mut self, availability: Availability, now: Instant) {
+        self.availability = availability;
+        self.watchdog.announced_minute = self.unwell_minute(now);
+        let announced = self.watchdog.announced_minute.map_or(availability, Availability::Unwell);
+        Announcement::Availability(announced).send(&mut self.engine);
+        self.core.driver.wake(); // the engine's outputs may have been polled already in this iteration
+    }
+
+    /// Announces that the node has become well or unwell. It repeats the latter, because peers forget it.
+    pub(super) fn renew_announcement(&mut self, now: Instant) {
+        if self.unwell_minute(now) != self.watchdog.announced_minute {
+            self.announce_availability(self.availability, now);
+        }
+    }
+
+    fn unwell_minute(&self, now: Instant) -> Option<u64> {
+        let is_unwell = self.availability == Availability::Available && self.core.is_unwell();
+        is_unwell.then(|| now.since_origin().as_secs() / 60)
+    }
+}
+
+fn objection(state: State, hang: Option<String>, is_aside: bool) -> Option<NotReadyReason> {
+    let is_out = is_aside || state >= State::Behind;
+    let reason = match (hang, is_aside) {
+        (Some(hang), true) => format!("it has failed and stepped aside: {hang}"),
+        (Some(hang), false) if is_out => format!("it is behind: {hang}"),
+        (Some(hang), false) => hang,
+        (None, true) => {
+            "it has failed and stepped aside, and returns once it is well and has caught up".into()
+        }
+        (None, false) if is_out => {
+            "it was behind, and returns once it has been well for a few seconds".into()
+        }
+        (None, false) => return None,
+    };
+    Some(NotReadyReason { reason, can_serve: !is_out })
+}
+
+fn describe(state: State, is_enforced: bool) -> (Level, String) {
+    let (name, consequence) = match state {
+        State::Well | State::Slow => return (Level::Info, "this node no longer counts as behind".into()),
+        State::Behind => ("is behind", "its instance leaves the load balancer"),
+        State::Failed => ("has failed", "it steps aside, so its keys move and `everywhere` skips it"),
+    };
+    let consequence =
+        if is_enforced { consequence } else { "it keeps its duties, because health is only reported" };
+    (Level::Warn, format!("this node {name}: {consequence}"))
+}
