@@ -147,7 +147,7 @@ TESTED = [
      "after two days a state with a gap replaces the only one with these events",
      "-p devts --test it returning_node_keeps_events_that_the_members_are_missing"),
     ("joiners-are-no-donors", f"{DEVTS}/dispatch/transfer/candidates.rs",
-     "if donors.is_empty() {", "if false {",
+     "if donors.is_empty() && !self.core.condition.is_aside() {", "if false {",
      "a founder reports a gap for events that a joiner has on its disk",
      "-p devts --test it founder_that_lost_its_disk_restores_the_state_of_a_joiner"),
     ("equal-gaps-asked", f"{DEVTS}/dispatch/transfer/candidates.rs",

@@ -29,8 +29,8 @@ impl Cluster {
     ///
     /// Each call site rotates through each set of matching members independently of all other calls.
     ///
-    /// Members that are still joining, are stopping, hang or have a full disk, and [guests](Member::is_guest) are
-    /// skipped, unless no other member matches.
+    /// Members that are still joining, are stopping, hang or have a full disk, and [guests](Member::is_guest)
+    /// are skipped, unless no other member matches.
     ///
     /// ```
     /// # struct Quiet;

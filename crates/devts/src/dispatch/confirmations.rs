@@ -46,8 +46,8 @@ impl Dispatch {
         }
     }
 
-    /// The response reveals only that handlers have run, so it waits for the events that they have emitted and
-    /// for no others. A slow disk would otherwise delay the confirmations of all emitters.
+    /// The response reveals only that handlers have run, so it waits for the events that they have emitted
+    /// and for no others. A slow disk would otherwise delay the confirmations of all emitters.
     fn confirm(&self, replier: Replier, report: Option<AppliedReport>) {
         if self.core.log.as_ref().is_some_and(|log| log.are_reactions_durable()) {
             replier.answer_urgently(&report);

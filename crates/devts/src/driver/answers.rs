@@ -81,7 +81,8 @@ impl Driver {
                 let PositionQuery { node, boot } = decoded(body)?;
                 let view = self.core.views.view();
                 let sees_ready = view.member(node).is_some_and(|member| member.boot == boot && member.ready);
-                // An event that waits for the disk is not confirmed yet, and could hold up the requester for long.
+                // An event that waits for the disk is not confirmed yet, and could hold up the requester for
+                // long.
                 let durable = self.core.log.as_ref().map(|log| log.last_durable());
                 encoded(&Position { sees_ready, last: durable.unwrap_or_else(|| self.core.outbox().count()) })
             }

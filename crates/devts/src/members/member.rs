@@ -25,8 +25,8 @@ pub struct Member {
     pub kind: String,
     /// The node's advertised address.
     pub address: SocketAddr,
-    /// Whether the node has restored its state, and can provide snapshots to joining nodes of its kind. Only ready
-    /// members own keys, and are waited for by `everywhere`.
+    /// Whether the node has restored its state, and can provide snapshots to joining nodes of its kind. Only
+    /// ready members own keys, and are waited for by `everywhere`.
     ///
     /// It becomes `false` again if the node *steps aside*, which it does while most of its peers serve: 15 s
     /// after its disk has stalled, or 75 s after a turn has begun to block its callers. The node returns by
@@ -156,8 +156,8 @@ pub enum PeerEvent {
     /// A node joined. Members that joined before this node are not reported; they are part of its initial
     /// view.
     Joined(Member),
-    /// The member became ready or stepped aside, or its info or address changed. A new [status](Member::status) is not
-    /// reported.
+    /// The member became ready or stepped aside, or its info or address changed. A new
+    /// [status](Member::status) is not reported.
     Updated(Member),
     /// The member left the cluster.
     Left(Member),

@@ -47,8 +47,8 @@ impl Process {
     ///
     /// The check is local and does not block. It succeeds once all nodes have joined and caught up. It fails
     /// while a node objects with [`Cluster::mark_not_ready`](crate::Cluster::mark_not_ready), and once the
-    /// process has been asked to stop. It also fails for a node that hangs or has a full disk, unless at least
-    /// half of that node's peers do not serve either.
+    /// process has been asked to stop. It also fails for a node that hangs or has a full disk, unless at
+    /// least half of that node's peers do not serve either.
     ///
     /// Unlike [`Process::ready`], it tolerates [degraded](crate::Cluster::mark_degraded) nodes, such as a
     /// store without a quorum. That affects all instances, and most requests do not need the store.

@@ -253,10 +253,10 @@ impl<N: Node> Builder<N> {
 
     /// Sets whether the node gives up duties while it is slow or hangs. The default is `true`.
     ///
-    /// Such a node leaves the load balancer, and later loses its keys, and its leadership and vote in a store.
-    /// Pass `false` if that happens to instances that work as intended. The node then logs its state, and a
-    /// hang still fails [`Process::ready`](crate::Process::ready), but the node acts and announces as if it
-    /// were well. The option does not affect load shedding, elections or a full disk.
+    /// Such a node leaves the load balancer, and later loses its keys, and its leadership and vote in a
+    /// store. Pass `false` if that happens to instances that work as intended. The node then logs its state,
+    /// and a hang still fails [`Process::ready`](crate::Process::ready), but the node acts and announces as
+    /// if it were well. The option does not affect load shedding, elections or a full disk.
     ///
     /// The later nodes of a process inherit the option from its first node.
     /// [`Process::from_env`](crate::Process::from_env) reads `DEVTS_HEALTH=report` as `false`.
