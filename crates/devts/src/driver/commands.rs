@@ -143,16 +143,7 @@ impl Driver {
             Command::Stats(tx) => tx.send(self.stats(now)),
             Command::Why { node, tx } => tx.send(self.why(now, node)),
             Command::Stop => self.begin_stop(now),
-            Command::Drained => {
-                engine.refuse_calls();
-                let stopping = Stopping::new(now, self.core.leave_timeouts().flush);
-                let stopping = self.stopping.get_or_insert(stopping);
-                stopping.drained = true;
-                let for_state =
-                    self.core.log.as_ref().map_or(Duration::ZERO, |log| log.time_for_checkpoint());
-                stopping.deadline = stopping.deadline + for_state;
-                self.core.set_extra_time_to_leave(for_state);
-            }
+            Command::Drained => self.note_drained(now),
         }
     }
 
@@ -164,6 +155,16 @@ impl Driver {
         self.announce_availability(Availability::Stopping, now);
         self.end_all();
         self.items.push_back(Item::Stopping);
+    }
+
+    fn note_drained(&mut self, now: Instant) {
+        self.engine.refuse_calls();
+        let stopping = Stopping::new(now, self.core.leave_timeouts().flush);
+        let stopping = self.stopping.get_or_insert(stopping);
+        stopping.drained = true;
+        let for_state = self.core.log.as_ref().map_or(Duration::ZERO, |log| log.time_for_checkpoint());
+        stopping.deadline = stopping.deadline + for_state;
+        self.core.set_extra_time_to_leave(for_state);
     }
 
     /// Releases the outbox capacity of the calls that the engine has accepted, and wakes blocked callers.
