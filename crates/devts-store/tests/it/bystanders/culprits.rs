@@ -1,7 +1,9 @@
 //! What each culprit does.
 
-use super::instance::{AnyStore, Service, with_store};
-use super::plan::{Culprit, Operation, SECONDS};
+use super::episodes::{self, Episode};
+use super::instance::{AnyStore, with_store};
+use super::plan::{BATCH_SECONDS, Culprit, Operation, Plan, SECONDS};
+use super::service::Service;
 use super::shop::{BLOCKS_PER_MIB, Poll, Write};
 use crate::hosts::SECOND;
 use crate::load::{Call, Calls, Outcome, offer};
@@ -14,17 +16,40 @@ use std::time::Duration;
 
 const LONG_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Runs a culprit on the instance `origin`. Returns the calls of a flood or an import, and none otherwise.
-pub(super) async fn run(service: &Service, origin: usize, culprit: Culprit) -> Calls {
+/// What the oracles need to know of a culprit.
+pub(super) struct Deeds {
+    /// The calls of a flood, an import or a batch.
+    pub(super) calls: Calls,
+    pub(super) episodes: Vec<Episode>,
+}
+
+impl Default for Deeds {
+    fn default() -> Deeds {
+        Deeds { calls: Calls(Vec::new()), episodes: Vec::new() }
+    }
+}
+
+pub(super) async fn run(service: &Service, plan: &Plan, culprit: Culprit) -> Deeds {
     let world = &service.world;
-    let instance = &service.instances[origin];
-    let node_id = |index: usize| service.instances[index].shop.id();
+    let origin = plan.origin;
+    let instance = service.instance(origin);
+    let node_id = |index: usize| service.instance(index).shop.id();
+    let mut deeds = Deeds::default();
     match culprit {
         Culprit::Flood { operation, per_second } => {
             let call = async |_| service.call(origin, operation, None).await;
-            return offer(world, &[(per_second, SECONDS)], call).await;
+            deeds.calls = offer(world, &[(per_second, SECONDS)], call).await;
         }
-        Culprit::Import { operation, at_once } => return import(service, origin, operation, at_once).await,
+        Culprit::Import { operation, at_once } => {
+            deeds.calls = import(service, origin, operation, at_once, SECONDS).await;
+        }
+        Culprit::Batch { at_once } => {
+            deeds.calls = import(service, origin, Operation::Command, at_once, BATCH_SECONDS).await;
+        }
+        Culprit::Trouble { trouble, begins } => {
+            service.sleep_until(begins).await;
+            deeds.episodes = episodes::run(service, plan, trouble).await;
+        }
         Culprit::DroppedPolls { to, per_second, dropped_after, timeout } => {
             let poll = async || instance.shop.request(node_id(to), Poll).timeout(timeout).await;
             repeat(world, per_second, async |_| _ = drop_after(world, dropped_after, poll()).await).await;
@@ -37,7 +62,7 @@ pub(super) async fn run(service: &Service, origin: usize, culprit: Culprit) -> C
             repeat(world, per_second, call).await;
         }
         Culprit::QuorumWrites { slower, cost, per_second, timeout } => {
-            let replicas = [0, 1, 2].map(|offset| node_id((slower + offset) % service.instances.len()));
+            let replicas = [0, 1, 2].map(|offset| node_id((slower + offset) % service.size()));
             let write = async |_| {
                 let write = instance.shop.request_quorum(replicas, 2, Write { slower, cost });
                 write.timeout(timeout).await.expect("two of the replicas keep up");
@@ -52,7 +77,7 @@ pub(super) async fn run(service: &Service, origin: usize, culprit: Culprit) -> C
             hold(world, async { try_join_all(waiters).await.map(drop) }).await;
         }
     }
-    Calls(Vec::new())
+    deeds
 }
 
 async fn drop_after<T>(world: &World, time: Duration, work: impl Future<Output = T>) -> Option<T> {
@@ -76,18 +101,16 @@ async fn hold(world: &World, work: impl Future<Output = Result>) {
     assert!(result.is_none(), "the culprit has stopped with {result:?}");
 }
 
-async fn import(service: &Service, origin: usize, operation: Operation, at_once: u32) -> Calls {
-    let world = &service.world;
-    let epoch = world.now();
+async fn import(service: &Service, origin: usize, operation: Operation, at_once: u32, seconds: u32) -> Calls {
     let worker = async |_| {
         let mut calls = Vec::new();
-        while world.now() < epoch + SECONDS * SECOND {
-            let started = world.now() - epoch;
+        while service.now() < seconds * SECOND {
+            let started = service.now();
             let outcome = service.call(origin, operation, Some(LONG_TIMEOUT)).await;
-            calls.push(Call { during: started..world.now() - epoch, outcome });
+            calls.push(Call { during: started..service.now(), outcome });
             // The calls beyond the limit per peer are refused at once, and back off.
             if outcome != Outcome::Served {
-                world.sleep(5 * SECOND).await;
+                service.world.sleep(5 * SECOND).await;
             }
         }
         calls

@@ -1,25 +1,36 @@
-//! One caller's excess costs only that caller.
+//! One caller's excess costs only that caller, a sick instance costs only its own share, and an ordinary day
+//! raises no alarm.
 //!
-//! Each random seed draws a [plan](plan) with a cluster, an ordinary [workload] and one [culprit](culprits).
-//! The plan is [simulated](simulation) with and without the culprit, and the [oracles] compare the two runs.
+//! Each random seed draws a [plan](plan) with a cluster, an ordinary [workload] and one culprit, which is a
+//! [caller](culprits) or a [trouble] of the hosts. The plan is [simulated](simulation) with and without the
+//! culprit. The [oracles] compare the calls of the two runs, and [alarms] judges their probes and duties.
 
+mod alarms;
+mod balancer;
 mod culprits;
+mod draws;
+mod episodes;
+mod hardware;
 mod instance;
 mod oracles;
 mod plan;
+mod service;
 mod shop;
 mod simulation;
+mod trouble;
 mod workload;
 
 use crate::from_seeds::from_seeds;
 use plan::{Kind, Plan};
 
+fn violations(plan: &Plan) -> Vec<String> {
+    oracles::violations(plan, &simulation::run(plan, None), &simulation::run(plan, Some(plan.culprit)))
+}
+
 fn search(kind: Kind) {
     from_seeds("cargo test -p devts-store --test it bystanders::", |seed| {
         let plan = Plan::draw(kind, seed);
-        let without = simulation::run(&plan, None);
-        let with = simulation::run(&plan, Some(&plan.culprit));
-        let violations = oracles::violations(&plan, &without, &with);
+        let violations = violations(&plan);
         assert!(violations.is_empty(), "{plan}\n{}", violations.join("\n"));
     });
 }
@@ -82,4 +93,70 @@ fn paused_readers_spare_other_calls_and_channels() {
 #[ignore = "slow"]
 fn idle_waiters_spare_other_calls() {
     search(Kind::IdleWaiters);
+}
+
+#[test]
+#[ignore = "slow"]
+fn slow_disk_costs_only_its_own_share() {
+    search(Kind::SlowDisk);
+}
+
+#[test]
+#[ignore = "slow"]
+fn hung_disk_costs_only_its_own_share() {
+    search(Kind::HungDisk);
+}
+
+#[test]
+#[ignore = "slow"]
+fn slow_engine_costs_only_its_own_share() {
+    search(Kind::SlowEngine);
+}
+
+#[test]
+#[ignore = "slow"]
+fn hung_engine_costs_only_its_own_share() {
+    search(Kind::HungEngine);
+}
+
+#[test]
+#[ignore = "slow"]
+fn hung_handler_costs_only_its_own_share() {
+    search(Kind::HungHandler);
+}
+
+#[test]
+#[ignore = "slow"]
+fn instance_returns_as_soon_after_each_of_many_stalls() {
+    search(Kind::PeriodicStalls);
+}
+
+#[test]
+#[ignore = "slow"]
+fn long_stall_of_an_engine_moves_no_duty() {
+    search(Kind::LongStall);
+}
+
+#[test]
+#[ignore = "slow"]
+fn slow_command_on_all_instances_moves_no_duty() {
+    search(Kind::SlowCommand);
+}
+
+#[test]
+#[ignore = "slow"]
+fn restarted_instance_serves_once_it_has_caught_up_and_stays() {
+    search(Kind::SlowRestart);
+}
+
+#[test]
+#[ignore = "slow"]
+fn nightly_batch_fails_no_call_and_no_probe() {
+    search(Kind::NightlyBatch);
+}
+
+#[test]
+#[ignore = "slow"]
+fn twenty_minutes_of_noise_raise_no_alarm() {
+    search(Kind::Noise);
 }

@@ -11,7 +11,7 @@ static BLOCK: [u8; 32 << 10] = [0; _];
 pub(super) const BLOCKS_PER_MIB: u32 = (1 << 20) / BLOCK.len() as u32;
 
 /// A request that takes the handler's time.
-#[derive(Serialize, Deserialize, Event)]
+#[derive(Clone, Serialize, Deserialize, Event)]
 #[event("shop.quote", reply = u8)]
 pub(super) struct Quote;
 
@@ -33,6 +33,11 @@ pub(super) struct Write {
     pub(super) cost: Duration,
 }
 
+/// Makes the handler wait for a database that responds only after this time.
+#[derive(Serialize, Deserialize, Event)]
+#[event("shop.query")]
+pub(super) struct Query(pub(super) Duration);
+
 /// Opens a channel with this many blocks.
 #[derive(Serialize, Deserialize, Event)]
 #[event("shop.download")]
@@ -53,6 +58,15 @@ impl Shop {
 
 #[devts::node("shop")]
 impl Node for Shop {
+    /// A node needs a state to have a journal, although no call depends on it.
+    #[snapshot]
+    fn snapshot(&self) -> u8 {
+        0
+    }
+
+    #[restore]
+    fn restore(&mut self, _: u8) {}
+
     #[on]
     async fn quote(&mut self, _: Quote) -> u8 {
         self.host.sleep(self.cost).await;
@@ -78,6 +92,11 @@ impl Node for Shop {
             self.host.sleep(write.cost).await;
         }
         0
+    }
+
+    #[on]
+    async fn query(&mut self, Query(time): Query) {
+        self.host.sleep(time).await;
     }
 
     #[on]

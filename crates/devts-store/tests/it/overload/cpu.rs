@@ -18,26 +18,42 @@ thread_local! {
 /// Keeps all tasks of the calling task's [`Cpu`] from running for this long. It is free anywhere else.
 pub(crate) fn compute(time: Duration) {
     if let Some(cpu) = CURRENT.with_borrow(Clone::clone) {
-        let until = cpu.now() + time * cpu.time_percent / 100;
+        let until = cpu.now() + cpu.time_of(time);
         cpu.busy_until.with(|busy_until| *busy_until = until);
     }
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Cpu {
-    host: Machine,
+    host: Arc<dyn Runtime>,
     busy_until: Shared<Duration>,
-    time_percent: u32,
+    time_percent: Shared<u32>,
 }
 
 impl Cpu {
     pub(crate) fn of(host: &Machine) -> Cpu {
-        Cpu { host: host.clone(), busy_until: Shared::default(), time_percent: 100 }
+        let host = Arc::new(host.clone());
+        Cpu { host, busy_until: Shared::default(), time_percent: Shared::default() }.taking_percent(100)
+    }
+
+    /// Leaves everything but the processor to this runtime, which must be of the same host.
+    pub(crate) fn on(self, host: impl Runtime) -> Cpu {
+        Cpu { host: Arc::new(host), ..self }
     }
 
     /// Makes all work take this percentage of the time that is passed to [`compute`].
     pub(crate) fn taking_percent(self, time_percent: u32) -> Cpu {
-        Cpu { time_percent, ..self }
+        self.set_percent(time_percent);
+        self
+    }
+
+    pub(crate) fn set_percent(&self, time_percent: u32) {
+        self.time_percent.with(|percent| *percent = time_percent);
+    }
+
+    /// Returns how long work takes here that takes `time` at 100 %.
+    pub(crate) fn time_of(&self, time: Duration) -> Duration {
+        time * self.time_percent.get() / 100
     }
 
     fn time_until_idle(&self) -> Duration {
@@ -89,6 +105,6 @@ impl Runtime for Cpu {
         self.host.transport()
     }
     fn disk(&self, directory: &Path) -> io::Result<Arc<dyn Disk>> {
-        Runtime::disk(&self.host, directory)
+        self.host.disk(directory)
     }
 }

@@ -1,0 +1,84 @@
+//! When an instance may leave the load balancer or lose a duty, and when it must be back.
+
+use super::balancer::Absence;
+use super::episodes::{CATCH_UP_LIMIT, Episode};
+use super::plan::{Culprit, Operation, Plan};
+use super::simulation::Record;
+use super::trouble::Trouble;
+use std::time::Duration;
+
+/// An instance serves within this time of catching up, however often it has left before.
+pub(super) const RETURNS_WITHIN: Duration = Duration::from_secs(15);
+
+/// Describes each broken rule of a run with this culprit.
+pub(super) fn violations(plan: &Plan, culprit: Option<Culprit>, record: &Record) -> Vec<String> {
+    let is_flooded = |instance| culprit.is_some() && is_flooded(plan, instance);
+    let absences = record.absences.iter().filter(|absence| !is_flooded(absence.instance));
+    let mut violations = Vec::from_iter(absences.filter_map(|absence| unfounded(absence, record)));
+    violations.extend(record.culprit.episodes.iter().filter_map(never_catches_up));
+    violations.extend(too_few_serve(plan, record));
+
+    let Record { duties_before: before, duties_after: after, .. } = record;
+    let may_lose_duties = |instance| is_flooded(instance) || (instance == plan.origin && is_away(culprit));
+    if after.term != before.term && !may_lose_duties(before.leader) {
+        violations.push(format!("instance {} loses the leadership", before.leader));
+    }
+    if after.voters != before.voters && !(0..plan.instances()).any(may_lose_duties) {
+        violations.push("a vote moves".into());
+    }
+    violations
+}
+
+/// An absence needs an episode of its own instance, and ends soon after it, for good.
+fn unfounded(absence: &Absence, record: &Record) -> Option<String> {
+    let Absence { instance, left, returned, reason } = absence;
+    let last = returned.unwrap_or(record.ended);
+    let episodes = record.culprit.episodes.iter().filter(|episode| episode.instance == *instance);
+    let described = format!("instance {instance} is out from {left:.1?} to {last:.1?} ({reason})");
+    let Some(episode) = episodes.clone().rfind(|episode| episode.began <= *left) else {
+        return Some(format!("{described}, without a cause"));
+    };
+    let has_returned_before = |earlier: &Absence| {
+        earlier.instance == *instance && earlier.returned.is_some_and(|at| episode.ended < at && at < *left)
+    };
+    if record.absences.iter().any(has_returned_before) {
+        return Some(format!("{described}, although it had just passed its probe again"));
+    }
+    // The absence continues if the next episode begins before the instance has to be back.
+    let mut caught_up = episode.caught_up?;
+    for next in episodes.filter(|next| next.began > episode.began) {
+        if next.began <= caught_up + RETURNS_WITHIN {
+            caught_up = next.caught_up?;
+        }
+    }
+    (last > caught_up + RETURNS_WITHIN)
+        .then(|| format!("{described}, although it has caught up at {caught_up:.1?}"))
+}
+
+fn never_catches_up(&Episode { instance, ended, caught_up, .. }: &Episode) -> Option<String> {
+    let describe = || format!("instance {instance} has not caught up {CATCH_UP_LIMIT:?} after {ended:.1?}");
+    caught_up.is_none().then(describe)
+}
+
+fn too_few_serve(plan: &Plan, record: &Record) -> Option<String> {
+    record.absences.iter().find_map(|Absence { left, .. }| {
+        let absent = record.absences.iter().filter(|absence| absence.includes(*left));
+        let absent = Vec::from_iter(absent.map(|absence| absence.instance));
+        (2 * absent.len() > plan.instances()).then(|| format!("instances {absent:?} are out at {left:.1?}"))
+    })
+}
+
+/// Returns whether the culprit's instance is sick or down. The stalls of an ordinary day cost no duty.
+fn is_away(culprit: Option<Culprit>) -> bool {
+    matches!(
+        culprit,
+        Some(Culprit::Trouble { trouble: Trouble::Ailing { .. } | Trouble::Restart { .. }, .. })
+    )
+}
+
+/// Returns whether the culprit gives an instance more work than it can do.
+fn is_flooded(plan: &Plan, instance: usize) -> bool {
+    let floods_store =
+        matches!(plan.culprit, Culprit::Flood { operation: Operation::Read | Operation::Command, .. });
+    (floods_store && instance == plan.origin) || plan.is_outpaced(instance)
+}

@@ -1,0 +1,163 @@
+//! Brings a [`Trouble`] about, and records when each instance has caught up after it.
+
+use super::draws::{between, millis};
+use super::hardware::{Hardware, SYNC_MILLIS};
+use super::instance::AnyStore;
+use super::plan::{Operation, Plan};
+use super::service::Service;
+use super::shop::Query;
+use super::trouble::{Ailment, Trouble};
+use crate::disk_machine::ledger::POISON;
+use crate::hosts::SECOND;
+use crate::load::Outcome;
+use devts::sim::Fault;
+use devts::sim::host::Rng;
+use futures_util::future::{join, join_all};
+use std::time::Duration;
+
+/// The time after the end of a trouble by which an instance has worked off any backlog of the workload.
+pub(super) const CATCH_UP_LIMIT: Duration = Duration::from_secs(120);
+/// For how long the caches of an engine are cold after a restart.
+const COLD_FOR: Duration = Duration::from_secs(30);
+
+/// A period in which one instance has a reason to leave the load balancer.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Episode {
+    pub(super) instance: usize,
+    pub(super) began: Duration,
+    /// When its cause ended.
+    pub(super) ended: Duration,
+    /// When its own calls were quick again, unless that took longer than [`CATCH_UP_LIMIT`].
+    pub(super) caught_up: Option<Duration>,
+}
+
+pub(super) async fn run(service: &Service, plan: &Plan, trouble: Trouble) -> Vec<Episode> {
+    let instance = plan.origin;
+    match trouble {
+        Trouble::Ailing { ailment, lasts } => {
+            vec![episode(service, instance, ail(service, instance, ailment, lasts)).await]
+        }
+        Trouble::Stalls { lasts, pause, rounds } => {
+            let mut episodes: Vec<Episode> = Vec::new();
+            for _ in 0..rounds {
+                if let Some(previous) = episodes.last() {
+                    service.sleep_until(previous.ended + pause).await;
+                }
+                let stall = ail(service, instance, Ailment::HungEngine, lasts);
+                episodes.push(episode(service, instance, stall).await);
+            }
+            episodes
+        }
+        Trouble::SlowCommand { cost } => slow_command(service, plan, cost).await,
+        Trouble::Restart { down, warm_up, cold_factor } => {
+            vec![restart(service, plan, down, warm_up, cold_factor).await]
+        }
+        Trouble::Noise => {
+            let mut rng = Rng::new(!plan.world_seed);
+            join_all((0..plan.instances()).map(|index| noise(service, index, rng.fork(), plan.duration())))
+                .await;
+            Vec::new()
+        }
+    }
+}
+
+async fn episode(service: &Service, instance: usize, cause: impl Future<Output = ()>) -> Episode {
+    let began = service.now();
+    cause.await;
+    let ended = service.now();
+    Episode { instance, began, ended, caught_up: catch_up(service, instance).await }
+}
+
+/// Waits until the store, the handler and the journal of an instance respond within a second.
+async fn catch_up(service: &Service, instance: usize) -> Option<Duration> {
+    let deadline = service.now() + CATCH_UP_LIMIT;
+    while service.now() < deadline {
+        let started = service.now();
+        let operations = [Operation::Command, Operation::Request { to: instance }, Operation::Event];
+        let outcomes = join_all(operations.map(|operation| service.call(instance, operation, None))).await;
+        if outcomes == [Outcome::Served; 3] && service.now() < started + SECOND {
+            return Some(service.now());
+        }
+        service.sleep_until(started + SECOND).await;
+    }
+    None
+}
+
+async fn ail(service: &Service, index: usize, ailment: Ailment, lasts: Duration) {
+    let instance = service.instance(index);
+    let hardware = &instance.hardware;
+    match ailment {
+        Ailment::SlowDisk { sync_millis } => hardware.set_sync_millis(sync_millis),
+        Ailment::HungDisk => hardware.hang_disk(lasts),
+        Ailment::SlowEngine { factor } => hardware.set_engine_factor(factor),
+        Ailment::HungEngine => hardware.hang_engine(lasts),
+        Ailment::HungHandler => instance.shop.send(instance.shop.id(), Query(lasts)).await.unwrap(),
+    }
+    service.world.sleep(lasts).await;
+    hardware.set_sync_millis(SYNC_MILLIS);
+    hardware.set_engine_factor(1);
+}
+
+/// An instance has no reason to leave before the fastest one has applied the command.
+async fn slow_command(service: &Service, plan: &Plan, cost: Duration) -> Vec<Episode> {
+    (0..plan.instances()).for_each(|index| service.instance(index).hardware.set_slow_command(cost));
+    let started = service.now();
+    let applied_at = |index: usize| started + cost * plan.time_percents[index] / 100;
+    let first = applied_at(plan.by_speed()[0]);
+    let AnyStore::Disk(store) = service.instance(plan.origin).store.within(Some(600 * SECOND)) else {
+        unreachable!("a slow command in memory stops the heartbeats, which is no ordinary day")
+    };
+    let slower = (0..plan.instances()).filter(|index| applied_at(*index) > first).map(async |index| {
+        service.sleep_until(first).await;
+        episode(service, index, service.sleep_until(applied_at(index))).await
+    });
+    let (reply, episodes) = join(store.apply(POISON.into()), join_all(slower)).await;
+    reply.unwrap_or_else(|error| panic!("{plan}\nthe slow command has failed: {error}"));
+    episodes
+}
+
+async fn restart(
+    service: &Service,
+    plan: &Plan,
+    down: Duration,
+    warm_up: Duration,
+    cold_factor: u32,
+) -> Episode {
+    let index = plan.origin;
+    let began = service.now();
+    let host = service.stop(index).await;
+    service.world.sleep(down).await;
+    let hardware = Hardware::new(host.start(), plan.time_percents[index]);
+    hardware.hang_engine(warm_up);
+    hardware.set_engine_factor(cold_factor);
+    let ended = service.now();
+    let start = async {
+        service.restart(plan, index, hardware.clone()).await;
+        catch_up(service, index).await
+    };
+    let warm = async {
+        service.world.sleep(COLD_FOR).await;
+        hardware.set_engine_factor(1);
+    };
+    let (caught_up, ()) = join(start, warm).await;
+    Episode { instance: index, began, ended, caught_up }
+}
+
+/// Disturbs one instance every few seconds. Callers notice that, but would be no better off elsewhere.
+async fn noise(service: &Service, index: usize, mut rng: Rng, until: Duration) {
+    let world = &service.world;
+    let node = service.instance(index).hardware.host.id();
+    let rng = &mut rng;
+    while service.now() < until {
+        world.sleep(millis(rng, 0..=20_000)).await;
+        let time = millis(rng, 1..=1500);
+        let slow_disk = Ailment::SlowDisk { sync_millis: between(rng, 10..=200) };
+        match rng.below(5) {
+            0 => ail(service, index, slow_disk, 2 * time).await,
+            1 => ail(service, index, Ailment::HungDisk, time / 3).await,
+            2 => ail(service, index, Ailment::HungEngine, time).await,
+            3 => world.apply(&Fault::pause(node, time / 5)).unwrap(),
+            _ => world.apply(&Fault::Starve { node, delay: SECOND / 100, time: 5 * time }).unwrap(),
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! The disk and the engine of one host, which can become slow or hang.
+//!
+//! Blocking work takes no virtual time, except for its writes. `Hardware` is a runtime that also delays the
+//! completion of a disk job by the time that the engine has spent in it, and for as long as the disk hangs.
+
+use crate::disk_machine::ledger::{COSTLY, Hook, POISON};
+use crate::disk_machine::set_sync_time;
+use crate::overload::cpu::Cpu;
+use devts::rt::{BoxFuture, Disk, Runtime, Transport};
+use devts::sim::{Machine, Shared};
+use std::cell::Cell;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The time of a command, or of a read from memory, in the state machine of the fastest possible host.
+pub(super) const MACHINE_COST: Duration = Duration::from_millis(30);
+/// The time of an fsync on a healthy disk.
+pub(super) const SYNC_MILLIS: u32 = 2;
+
+thread_local! {
+    /// The time that the engine has spent in the running disk job.
+    static SPENT: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Condition {
+    disk_hangs_until: Duration,
+    engine_hangs_until: Duration,
+    /// The time of the entry [`POISON`] on the fastest possible host.
+    slow_command: Duration,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Hardware {
+    pub(super) host: Machine,
+    /// The store has a core of its own, so a busy machine in memory does not stop the plain node.
+    store_core: Cpu,
+    usual_percent: u32,
+    condition: Shared<Condition>,
+}
+
+impl Hardware {
+    /// The engine takes `time_percent` of the time that it takes on the fastest possible host.
+    pub(super) fn new(host: Machine, time_percent: u32) -> Hardware {
+        let store_core = Cpu::of(&host).taking_percent(time_percent);
+        set_sync_time(&host, SYNC_MILLIS.into());
+        Hardware { host, store_core, usual_percent: time_percent, condition: Shared::default() }
+    }
+
+    pub(super) fn set_sync_millis(&self, millis: u32) {
+        set_sync_time(&self.host, millis.into());
+    }
+
+    /// Makes the engine take this many times as long as usual.
+    pub(super) fn set_engine_factor(&self, factor: u32) {
+        self.store_core.set_percent(self.usual_percent * factor);
+    }
+
+    pub(super) fn hang_disk(&self, time: Duration) {
+        self.condition.with(|condition| condition.disk_hangs_until = self.now() + time);
+    }
+
+    /// Only the engine of a disk machine can hang. One in memory would stop the heartbeats of its core too.
+    pub(super) fn hang_engine(&self, time: Duration) {
+        self.condition.with(|condition| condition.engine_hangs_until = self.now() + time);
+    }
+
+    pub(super) fn set_slow_command(&self, time: Duration) {
+        self.condition.with(|condition| condition.slow_command = time);
+    }
+
+    /// Returns the hook that makes a ledger take the time of this engine.
+    pub(super) fn ledger_hook(&self) -> Hook {
+        let hardware = self.clone();
+        Arc::new(move |entered| {
+            let condition = hardware.condition.get();
+            let time = match entered {
+                "apply" => condition.engine_hangs_until.saturating_sub(hardware.now()),
+                COSTLY => hardware.store_core.time_of(MACHINE_COST),
+                POISON => hardware.store_core.time_of(condition.slow_command),
+                _ => Duration::ZERO,
+            };
+            SPENT.set(SPENT.get() + time);
+            Ok(())
+        })
+    }
+
+    /// Returns the runtime of the store, whose tasks run on its own core.
+    pub(super) fn for_store_in_memory(&self) -> Cpu {
+        self.store_core.clone().on(self.clone())
+    }
+}
+
+impl Runtime for Hardware {
+    fn name(&self) -> &'static str {
+        self.host.name()
+    }
+    fn spawn(&self, task: BoxFuture<()>) {
+        self.host.spawn(task);
+    }
+    fn sleep(&self, duration: Duration) -> BoxFuture<()> {
+        self.host.sleep(duration)
+    }
+    fn now(&self) -> Duration {
+        self.host.now()
+    }
+    fn wall(&self) -> Duration {
+        self.host.wall()
+    }
+    fn blocking(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<()> {
+        self.host.blocking(work)
+    }
+    fn blocking_disk(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<()> {
+        let spent = Shared::<Duration>::default();
+        let result = spent.clone();
+        let job = self.host.blocking_disk(Box::new(move || {
+            work();
+            result.with(|spent| *spent = SPENT.take());
+        }));
+        let hardware = self.clone();
+        Box::pin(async move {
+            job.await;
+            let hang = hardware.condition.get().disk_hangs_until.saturating_sub(hardware.now());
+            let delay = hang + spent.get();
+            if !delay.is_zero() {
+                hardware.sleep(delay).await;
+            }
+        })
+    }
+    fn logging(&self, work: Box<dyn FnOnce() + Send>) {
+        self.host.logging(work);
+    }
+    fn fill_random(&self, buffer: &mut [u8]) -> io::Result<()> {
+        self.host.fill_random(buffer)
+    }
+    fn transport(&self) -> Arc<dyn Transport> {
+        self.host.transport()
+    }
+    fn disk(&self, directory: &Path) -> io::Result<Arc<dyn Disk>> {
+        Runtime::disk(&self.host, directory)
+    }
+    fn disk_location(&self, directory: &Path) -> PathBuf {
+        self.host.disk_location(directory)
+    }
+}
