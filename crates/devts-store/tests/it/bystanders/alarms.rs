@@ -13,19 +13,21 @@ pub(super) const RETURNS_WITHIN: Duration = Duration::from_secs(15);
 /// Describes each broken rule of a run with this culprit.
 pub(super) fn violations(plan: &Plan, culprit: Option<Culprit>, record: &Record) -> Vec<String> {
     let is_flooded = |instance| culprit.is_some() && is_flooded(plan, instance);
-    let absences = record.absences.iter().filter(|absence| !is_flooded(absence.instance));
+    let absences = record.probes.absences.iter().filter(|absence| !is_flooded(absence.instance));
     let mut violations = Vec::from_iter(absences.filter_map(|absence| unfounded(absence, record)));
     violations.extend(record.culprit.episodes.iter().filter_map(never_catches_up));
     violations.extend(too_few_serve(plan, record));
+    violations.extend(record.probes.stale.map(|(instance, time)| {
+        format!("instance {instance} serves at {time:.1?}, although it is missing a confirmed event")
+    }));
 
     let Record { duties_before: before, duties_after: after, .. } = record;
     let may_lose_duties = |instance| is_flooded(instance) || (instance == plan.origin && is_away(culprit));
     if after.term != before.term && !may_lose_duties(before.leader) {
         violations.push(format!("instance {} loses the leadership", before.leader));
     }
-    if after.voters != before.voters && !(0..plan.instances()).any(may_lose_duties) {
-        violations.push("a vote moves".into());
-    }
+    let demoted = before.voters.difference(&after.voters).filter(|instance| !may_lose_duties(**instance));
+    violations.extend(demoted.map(|instance| format!("instance {instance} loses its vote")));
     violations
 }
 
@@ -41,7 +43,7 @@ fn unfounded(absence: &Absence, record: &Record) -> Option<String> {
     let has_returned_before = |earlier: &Absence| {
         earlier.instance == *instance && earlier.returned.is_some_and(|at| episode.ended < at && at < *left)
     };
-    if record.absences.iter().any(has_returned_before) {
+    if record.probes.absences.iter().any(has_returned_before) {
         return Some(format!("{described}, although it had just passed its probe again"));
     }
     // The absence continues if the next episode begins before the instance has to be back.
@@ -61,8 +63,8 @@ fn never_catches_up(&Episode { instance, ended, caught_up, .. }: &Episode) -> Op
 }
 
 fn too_few_serve(plan: &Plan, record: &Record) -> Option<String> {
-    record.absences.iter().find_map(|Absence { left, .. }| {
-        let absent = record.absences.iter().filter(|absence| absence.includes(*left));
+    record.probes.absences.iter().find_map(|Absence { left, .. }| {
+        let absent = record.probes.absences.iter().filter(|absence| absence.includes(*left));
         let absent = Vec::from_iter(absent.map(|absence| absence.instance));
         (2 * absent.len() > plan.instances()).then(|| format!("instances {absent:?} are out at {left:.1?}"))
     })

@@ -22,10 +22,18 @@ impl Absence {
     }
 }
 
+/// What the probes have shown.
+#[derive(Default)]
+pub(super) struct Probes {
+    /// In the order in which they have started.
+    pub(super) absences: Vec<Absence>,
+    /// The first instance that has passed a probe although it was missing a confirmed event, and when.
+    pub(super) stale: Option<(usize, Duration)>,
+}
+
 #[derive(Default)]
 pub(super) struct Balancer {
-    /// In the order in which they have started.
-    absences: RefCell<Vec<Absence>>,
+    probes: RefCell<Probes>,
     diverted_calls: Cell<usize>,
 }
 
@@ -36,13 +44,16 @@ impl Balancer {
             service.world.sleep(PROBE_INTERVAL).await;
             for instance in 0..service.size() {
                 let result = service.instance(instance).process.can_serve();
+                if result.is_ok() && service.instance(instance).has_missed_event() {
+                    self.probes.borrow_mut().stale.get_or_insert((instance, service.now()));
+                }
                 self.note(instance, result.map_err(|reason| reason.to_string()), service.now());
             }
         }
     }
 
     fn note(&self, instance: usize, result: Result<(), String>, now: Duration) {
-        let mut absences = self.absences.borrow_mut();
+        let absences = &mut self.probes.borrow_mut().absences;
         let open = absences.iter_mut().find(|absence| absence.instance == instance && absence.includes(now));
         match (open, result) {
             (Some(absence), Ok(())) => absence.returned = Some(now),
@@ -53,7 +64,7 @@ impl Balancer {
 
     /// Returns the instance for a call. The calls of an instance that is out are spread over the others.
     pub(super) fn route(&self, preferred: usize, service: &Service) -> usize {
-        let absences = self.absences.borrow();
+        let absences = &self.probes.borrow().absences;
         let serves = |instance: &usize| {
             !absences.iter().any(|absence| absence.instance == *instance && absence.returned.is_none())
         };
@@ -64,7 +75,7 @@ impl Balancer {
         serving[self.diverted_calls.replace(self.diverted_calls.get() + 1) % serving.len()]
     }
 
-    pub(super) fn into_absences(self) -> Vec<Absence> {
-        self.absences.into_inner()
+    pub(super) fn into_probes(self) -> Probes {
+        self.probes.into_inner()
     }
 }

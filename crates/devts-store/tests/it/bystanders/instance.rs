@@ -8,9 +8,12 @@ use crate::disk_machine::{add_costly, directory};
 use crate::load::Outcome;
 use crate::overload::cpu::compute;
 use crate::overload::outcome;
+use devts::sim::Shared;
 use devts::{NodeHandle, Process, Result};
 use devts_store::{At, Machine, OnDisk, Store, StoreHandle};
 use serde::{Deserialize, Serialize};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -71,6 +74,10 @@ pub(super) struct Instance {
     pub(super) process: Process,
     pub(super) store: AnyStore,
     pub(super) shop: NodeHandle<Shop>,
+    /// See [`Shop::stock`]. It can be read without a turn, like a session.
+    pub(super) stock: Shared<BTreeSet<u64>>,
+    /// The events that have been confirmed since the last probe that this instance has passed.
+    pub(super) confirmed: RefCell<Vec<u64>>,
 }
 
 impl Instance {
@@ -89,9 +96,16 @@ impl Instance {
                 AnyStore::Disk(process.join(store.disk_machine(ledger)).bind(4000).expect(3).await?.into())
             }
         };
-        let shop = process.join(Shop::new(host, index, plan.handler_cost(index))).runtime(hardware.clone());
+        let shop = Shop::new(host, index, plan.handler_cost(index));
+        let stock = shop.stock.clone();
+        let shop = process.join(shop).runtime(hardware.clone());
         let shop = if plan.culprit.disturbs_disks() { shop.data("shop") } else { shop }.await?;
-        Ok(Instance { hardware, process, store, shop })
+        Ok(Instance { hardware, process, store, shop, stock, confirmed: RefCell::default() })
+    }
+
+    /// Returns whether an event that has been confirmed since the last call is missing here.
+    pub(super) fn has_missed_event(&self) -> bool {
+        self.confirmed.take().iter().any(|number| !self.stock.with(|stock| stock.contains(number)))
     }
 
     pub(super) fn own_key(&self) -> String {

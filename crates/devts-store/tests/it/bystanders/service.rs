@@ -9,8 +9,9 @@ use crate::load::Outcome;
 use devts::sim::{Fault, Machine, World};
 use devts::{Bytes, Channel, Result};
 use futures_util::future::try_join_all;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -20,15 +21,16 @@ pub(super) struct Service {
     instances: RefCell<Vec<Rc<Instance>>>,
     /// For each instance, a key that it owns while all are well.
     keys: Vec<String>,
+    emitted_events: Cell<u64>,
     /// When the workload starts. All recorded times count from here.
     epoch: Duration,
 }
 
-/// Who has which duty in the store.
+/// Which instance has which duty in the store.
 pub(super) struct Duties {
     pub(super) leader: usize,
     pub(super) term: u64,
-    pub(super) voters: BTreeSet<u64>,
+    pub(super) voters: BTreeSet<usize>,
 }
 
 impl Service {
@@ -50,7 +52,13 @@ impl Service {
         }
         let keys = instances.iter().map(Instance::own_key).collect();
         let instances = RefCell::new(instances.into_iter().map(Rc::new).collect());
-        Ok(Service { world: world.clone(), instances, keys, epoch: world.now() })
+        Ok(Service {
+            world: world.clone(),
+            instances,
+            keys,
+            emitted_events: Cell::new(0),
+            epoch: world.now(),
+        })
     }
 
     pub(super) fn size(&self) -> usize {
@@ -93,12 +101,16 @@ impl Service {
                 if let Some(known) = with_store!(store, |store| store.leader()).filter(|known| known.is_local)
                     && let Ok(voters) = with_store!(store, |store| store.voters().await)
                 {
-                    let voters = voters.iter().map(|voter| voter.disk).collect();
+                    let voters = voters.iter().filter_map(|voter| self.index_of(voter.address?)).collect();
                     return Duties { leader, term: known.term, voters };
                 }
             }
             self.world.sleep(SECOND / 10).await;
         }
+    }
+
+    fn index_of(&self, address: SocketAddr) -> Option<usize> {
+        self.instances.borrow().iter().position(|instance| instance.hardware.host.ip() == address.ip())
     }
 
     /// Makes one call on the instance `origin`. A `timeout` replaces the default of a request or a store.
@@ -123,10 +135,22 @@ impl Service {
             }
             Operation::Command => return store.within(timeout).command().await,
             Operation::Read => return store.within(timeout).read().await,
-            Operation::Event => shop.emit(Restocked).everywhere().await.is_ok(),
+            Operation::Event => self.restock(origin).await,
             Operation::Download { from, blocks } => self.download(origin, from, blocks, blocks).await.is_ok(),
         };
         if is_served { Outcome::Served } else { Outcome::OtherError }
+    }
+
+    /// Emits an event, and returns whether `everywhere` has confirmed it.
+    async fn restock(&self, origin: usize) -> bool {
+        let instances = self.instances.borrow().clone();
+        let number = self.emitted_events.replace(self.emitted_events.get() + 1);
+        instances[origin].stock.with(|stock| stock.insert(number));
+        let is_confirmed = instances[origin].shop.emit(Restocked(number)).everywhere().await.is_ok();
+        if is_confirmed {
+            instances.iter().for_each(|instance| instance.confirmed.borrow_mut().push(number));
+        }
+        is_confirmed
     }
 
     /// Opens a channel with `offered` blocks, and returns it after reading `wanted` of them.

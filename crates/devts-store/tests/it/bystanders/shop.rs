@@ -2,9 +2,10 @@
 
 use crate::load::Outcome;
 use devts::rt::Runtime;
-use devts::sim::Machine;
+use devts::sim::{Machine, Shared};
 use devts::{Bytes, Channel, Context, Deferred, Event, Node, Reply, RequestError, Result};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 static BLOCK: [u8; 32 << 10] = [0; _];
@@ -15,10 +16,10 @@ pub(super) const BLOCKS_PER_MIB: u32 = (1 << 20) / BLOCK.len() as u32;
 #[event("shop.quote", reply = u8)]
 pub(super) struct Quote;
 
-/// An event that takes the handler's time.
+/// An event that takes the handler's time, with a unique number.
 #[derive(Serialize, Deserialize, Event)]
 #[event("shop.restocked")]
-pub(super) struct Restocked;
+pub(super) struct Restocked(pub(super) u64);
 
 /// A long poll for news that never come.
 #[derive(Serialize, Deserialize, Event)]
@@ -48,24 +49,27 @@ pub(super) struct Shop {
     index: usize,
     cost: Duration,
     polls: Vec<Reply<u8>>,
+    /// The numbers of the [`Restocked`] events that this node has emitted or handled.
+    pub(super) stock: Shared<BTreeSet<u64>>,
 }
 
 impl Shop {
     pub(super) fn new(host: &Machine, index: usize, cost: Duration) -> Shop {
-        Shop { host: host.clone(), index, cost, polls: Vec::new() }
+        Shop { host: host.clone(), index, cost, polls: Vec::new(), stock: Shared::default() }
     }
 }
 
 #[devts::node("shop")]
 impl Node for Shop {
-    /// A node needs a state to have a journal, although no call depends on it.
     #[snapshot]
-    fn snapshot(&self) -> u8 {
-        0
+    fn snapshot(&self) -> BTreeSet<u64> {
+        self.stock.with(|stock| stock.clone())
     }
 
     #[restore]
-    fn restore(&mut self, _: u8) {}
+    fn restore(&mut self, numbers: BTreeSet<u64>) {
+        self.stock.with(|stock| stock.extend(numbers));
+    }
 
     #[on]
     async fn quote(&mut self, _: Quote) -> u8 {
@@ -74,8 +78,9 @@ impl Node for Shop {
     }
 
     #[on]
-    async fn restocked(&mut self, _: Restocked) {
+    async fn restocked(&mut self, Restocked(number): Restocked) {
         self.host.sleep(self.cost).await;
+        self.stock.with(|stock| stock.insert(number));
     }
 
     #[on]

@@ -1,6 +1,6 @@
 //! Runs a plan once, and records what callers and a load balancer can see.
 
-use super::balancer::{Absence, Balancer};
+use super::balancer::{Balancer, Probes};
 use super::culprits::{self, Deeds};
 use super::plan::{Culprit, Plan, SECONDS};
 use super::service::{Duties, Service};
@@ -16,7 +16,7 @@ pub(super) struct Record {
     /// The calls of each of the [`parties`].
     pub(super) parties: Vec<Vec<RoutedCall>>,
     pub(super) culprit: Deeds,
-    pub(super) absences: Vec<Absence>,
+    pub(super) probes: Probes,
     pub(super) duties_before: Duties,
     pub(super) duties_after: Duties,
     pub(super) ended: Duration,
@@ -55,7 +55,7 @@ async fn record(world: &World, plan: &Plan, culprit: Option<Culprit>) -> Record 
     };
     let ended = service.now();
     let duties_after = service.duties().await;
-    Record { parties, culprit, absences: balancer.into_absences(), duties_before, duties_after, ended }
+    Record { parties, culprit, probes: balancer.into_probes(), duties_before, duties_after, ended }
 }
 
 /// A link that a channel can fill only if its window grows.
