@@ -80,8 +80,7 @@ impl Service {
     /// Stops an instance gracefully, and returns its host.
     pub(super) async fn stop(&self, index: usize) -> Machine {
         let instance = self.instance(index);
-        instance.shop.stop().await.unwrap();
-        with_store!(&instance.store, |store| store.node().stop().await.unwrap());
+        instance.process.stop().await.unwrap();
         self.world.apply(&Fault::Kill { node: instance.hardware.host.id() }).unwrap();
         instance.hardware.host.clone()
     }
