@@ -36,7 +36,8 @@ fn unfounded(absence: &Absence, record: &Record) -> Option<String> {
     let Absence { instance, left, returned, reason } = absence;
     let last = returned.unwrap_or(record.ended);
     let episodes = record.culprit.episodes.iter().filter(|episode| episode.instance == *instance);
-    let described = format!("instance {instance} is out from {left:.1?} to {last:.1?} ({reason})");
+    let role = if record.duties_before.voters.contains(instance) { "a voter" } else { "a spare" };
+    let described = format!("instance {instance}, {role}, is out from {left:.1?} to {last:.1?} ({reason})");
     let Some(episode) = episodes.clone().rfind(|episode| episode.began <= *left) else {
         return Some(format!("{described}, without a cause"));
     };

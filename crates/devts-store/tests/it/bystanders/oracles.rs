@@ -8,6 +8,7 @@ use super::trouble::{Ailment, Trouble};
 use super::workload::{BULK_BLOCKS, Party, RoutedCall, parties};
 use crate::hosts::SECOND;
 use crate::load::{Call, Outcome};
+use std::ops::Range;
 use std::time::Duration;
 
 /// Describes each broken rule, with the figures of both runs.
@@ -25,6 +26,7 @@ pub(super) fn violations(plan: &Plan, without: &Record, with: &Record) -> Vec<St
             ));
         }
     }
+    violations.extend(slow_confirmations(plan, without, with));
     violations.extend(waste(plan, with));
     for (run, culprit, record) in [("Without", None, without), ("With", Some(plan.culprit), with)] {
         let alarms = alarms::violations(plan, culprit, record);
@@ -140,12 +142,16 @@ fn count(calls: &[&Call], outcome: Outcome) -> usize {
     calls.iter().filter(|call| call.outcome == outcome).count()
 }
 
-/// Returns the time within which nine tenths of the successful calls have completed.
 fn ninth_decile(calls: &[&Call]) -> Duration {
+    percentile(calls, 90)
+}
+
+/// Returns the time within which this percentage of the successful calls have completed.
+fn percentile(calls: &[&Call], percent: usize) -> Duration {
     let served = calls.iter().filter(|call| call.outcome == Outcome::Served);
     let mut times = Vec::from_iter(served.map(|call| call.during.end - call.during.start));
     times.sort();
-    times.get((times.len() * 9).div_ceil(10).saturating_sub(1)).copied().unwrap_or_default()
+    times.get((times.len() * percent).div_ceil(100).saturating_sub(1)).copied().unwrap_or_default()
 }
 
 fn figures(calls: &[&Call]) -> String {
@@ -160,6 +166,21 @@ fn figures(calls: &[&Call]) -> String {
         format!(" ({busy} busy, {unknown} unknown, started from {first:.1?} to {last:.1?})")
     });
     format!("{served} of {total} succeed{failed}, nine tenths within {time:.1?}")
+}
+
+/// A login waits for `everywhere`. Beside a sick disk, its median time may at most double.
+fn slow_confirmations(plan: &Plan, without: &Record, with: &Record) -> Option<String> {
+    let episode = with.culprit.episodes.first().filter(|_| plan.culprit.disturbs_disks())?;
+    let median = |record: &Record, starts: Range<Duration>| {
+        let parties = parties(plan).into_iter().zip(&record.parties);
+        let events =
+            parties.filter(|(party, _)| party.operation == Operation::Event).flat_map(|(_, calls)| calls);
+        let events = events.filter(|routed| routed.via != episode.instance).map(|routed| &routed.call);
+        percentile(&Vec::from_iter(events.filter(|call| starts.contains(&call.during.start))), 50)
+    };
+    let usual = median(without, Duration::ZERO..Duration::MAX);
+    let beside = median(with, episode.began + Ailment::GRACE..episode.ended);
+    (beside > 2 * usual).then(|| format!("the median of `everywhere` grows from {usual:.1?} to {beside:.1?}"))
 }
 
 /// Fairness must not leave the bottleneck of a flood or an import idle, or busy with calls that then fail.

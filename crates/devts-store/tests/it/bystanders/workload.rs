@@ -69,10 +69,13 @@ fn full_mix(plan: &Plan, origin: usize) -> Vec<(Operation, Duration)> {
 /// Only the commands keep their rate, because they decide how far an engine falls behind.
 fn light_mix(plan: &Plan, origin: usize) -> Vec<(Operation, Duration)> {
     let next = (origin + 1) % plan.instances();
+    // A slow disk can delay the confirmations of other instances only while it writes an event of its own.
+    let event_gap =
+        if origin == plan.origin && plan.culprit.disturbs_disks() { SECOND / 2 } else { 2 * SECOND };
     vec![
         (Operation::Request { to: next }, 3 * SECOND),
         (Operation::ByKey { owner: plan.origin }, 3 * SECOND),
-        (Operation::Event, 2 * SECOND),
+        (Operation::Event, event_gap),
         (Operation::Command, command_gap(plan)),
         (Operation::Read, 3 * SECOND),
     ]
