@@ -1,7 +1,6 @@
 //! What the driver's watchdog has concluded about this node, for the other tasks to read.
 
 use super::{Core, NotReadyReason};
-use crate::members::member::Member;
 use crate::sync::lock;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -45,12 +44,19 @@ impl Core {
 
     /// Returns whether more than half of the other nodes of this kind serve, or `None` beyond a full mesh,
     /// because only linked peers announce that they do not.
+    ///
+    /// Any node takes its whole instance out of the load balancer, so a peer counts only if all members at
+    /// its address are available. Nodes of different kinds could otherwise take out all instances.
     pub(crate) fn do_most_peers_serve(&self) -> Option<bool> {
         let view = self.views.view();
+        if view.len() > self.config.engine.full_mesh {
+            return None;
+        }
         let now = self.runtime.now();
-        let is_peer = |member: &&Member| member.kind == self.kind && member.id != self.node;
-        let peers = || view.iter().filter(is_peer);
-        let serving = peers().filter(|peer| self.picks.is_available(peer, now));
-        (view.len() <= self.config.engine.full_mesh).then(|| 2 * serving.count() > peers().count())
+        let others = || view.iter().filter(|member| member.id != self.node && !member.is_guest());
+        let unavailable = others().filter(|member| !self.picks.is_available(member, now));
+        let out = Vec::from_iter(unavailable.map(|member| member.address));
+        let peers = || others().filter(|member| member.kind == self.kind);
+        Some(2 * peers().filter(|peer| !out.contains(&peer.address)).count() > peers().count())
     }
 }

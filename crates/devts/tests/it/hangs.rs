@@ -383,3 +383,32 @@ fn instance_with_a_full_disk_serves_only_if_most_peers_are_no_better_off() {
         Ok(())
     });
 }
+
+/// A second kind of node, which hangs like the first.
+struct Desk;
+
+#[devts::node("desk")]
+impl Node for Desk {
+    #[on]
+    async fn query(&mut self, Query(time): Query, cx: &mut Context<Self>) {
+        cx.sleep(time).await;
+    }
+}
+
+#[test]
+fn nodes_of_different_kinds_do_not_take_out_most_instances() {
+    with_instances(None, async |world, instances| {
+        let [peer, second, first] = instances else { unreachable!() };
+        let mut desks = Vec::new();
+        for instance in instances {
+            desks.push(instance.process.join(Desk).await?);
+        }
+        peer.block(first, 600 * SECOND).await?;
+        world.sleep(20 * SECOND).await;
+        peer.node.send(desks[1].id(), Query(600 * SECOND)).await?;
+        assert!(peer.node.request(desks[1].id(), Query(Duration::ZERO)).await.unwrap_err().is_timeout());
+        world.sleep(20 * SECOND).await;
+        assert_eq!([first, second].map(Instance::probes), [(false, false), (true, false)]);
+        Ok(())
+    });
+}
