@@ -134,14 +134,20 @@ impl SessionStore {
         Baseline { load_id: self.shared.unique_number(self.kv.node()), key: &keys.hashed, value, endings }
     }
 
-    /// Returns the state of a session, and the fields by which sessions have been ended.
-    async fn look_up(&self, keys: &Arc<Keys>) -> Result<(Lookup, Vec<String>)> {
-        // Logouts do not wait for this instance meanwhile. After an error, the client keeps its cookie.
+    /// Logouts do not wait for an instance that has stepped aside. After an error, the client keeps its
+    /// cookie.
+    fn check_is_current(&self) -> Result<()> {
         if has_stepped_aside(self.kv.node()) {
-            let text = "cannot load the session: this instance has stepped aside because it hung, and may be \
+            let text = "cannot use the session: this instance has stepped aside because it hung, and may be \
                         missing logouts. Retry the request on another instance";
             return Err(Error::Backend(text.into()));
         }
+        Ok(())
+    }
+
+    /// Returns the state of a session, and the fields by which sessions have been ended.
+    async fn look_up(&self, keys: &Arc<Keys>) -> Result<(Lookup, Vec<String>)> {
+        self.check_is_current()?;
         let keys = keys.clone();
         let found = self.kv.inspect(move |map, node| (look_up(map, &keys, node), fields(map))).await;
         found.map_err(|error| backend_error("read", error))
@@ -236,6 +242,7 @@ impl SessionStore {
         previous: Option<Baseline<'_>>,
         ttl: Duration,
     ) -> Result<()> {
+        self.check_is_current()?;
         let endings = self.endings(new.data()).await?;
         if let Some(previous) = &previous
             && self.has_ended_since(previous, &endings).await?

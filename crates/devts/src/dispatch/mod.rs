@@ -283,10 +283,7 @@ impl Dispatch {
             Item::RetryDonors => self.retry_donors().await,
             Item::CheckStateRequests => {}
             Item::Exchanged => self.exchanged().await,
-            // A node that has stepped aside also waits for a snapshot that may fill a reported gap.
-            Item::Awaited(done) => {
-                done.send(!(self.core.condition.is_aside() && self.transfer.is_searching()))
-            }
+            Item::Awaited(done) => done.send(!self.fills_gaps_before_return()),
             Item::CaughtUp { round } => self.core.catch_up.complete(round),
             Item::Store => self.store_changes(),
             Item::Stopping => self.prepare_stop().await,

@@ -117,6 +117,25 @@ impl Dispatch {
         self.transfer.search = Some(search);
     }
 
+    /// Returns whether a node that has stepped aside is still looking for a snapshot that fills its gaps.
+    ///
+    /// They may hide confirmed events, and their search may have failed while the node was unwell. So it asks
+    /// each donor once more, whatever that one has announced.
+    pub(in crate::dispatch) fn fills_gaps_before_return(&mut self) -> bool {
+        if !self.core.condition.is_aside() {
+            return false;
+        }
+        let rank = self.event_set.gaps.rank();
+        if self.transfer.search.is_none() && std::mem::replace(&mut self.transfer.retried_rank, rank) != rank
+        {
+            let candidates = &mut self.transfer.candidates;
+            let donors = Vec::from_iter(candidates.readable_donors(&self.core.views.view()));
+            donors.into_iter().for_each(|donor| candidates.request_again(donor.node));
+            self.try_fill_gaps();
+        }
+        self.transfer.search.is_some()
+    }
+
     /// Records that a donor has sent a snapshot for merging, so that the donor is not queried again until it
     /// announces a new rank.
     ///

@@ -64,6 +64,8 @@ pub(super) struct StateTransfer {
     catch_up: Option<CatchUp>,
     /// Whether the node has recovered a state, but has not announced itself as ready yet.
     withholds_state: bool,
+    /// The gap rank with which this node has last asked all donors again, before a return.
+    retried_rank: u64,
     /// The id of this node's last snapshot request. Ids are never reused, so a late response to an earlier
     /// search is ignored.
     last_request: u64,
@@ -88,6 +90,7 @@ impl StateTransfer {
             is_exchanging: false,
             catch_up: None,
             withholds_state: false,
+            retried_rank: 0,
             last_request: 0,
             next_progress_log: Duration::ZERO,
             has_unstored_merge: false,
@@ -104,10 +107,6 @@ impl StateTransfer {
     /// Returns whether the node is collecting states to merge into its own.
     pub(super) fn is_merging(&self) -> bool {
         self.search.as_ref().is_some_and(|search| search.merging)
-    }
-
-    pub(super) fn is_searching(&self) -> bool {
-        self.search.is_some()
     }
 
     pub(super) fn set_own_unread_rank(&mut self, rank: UnreadRank) {
