@@ -7,7 +7,7 @@ use super::{Client, RETRY};
 use crate::error::StoreError;
 use crate::raft::message::{ClientRequest, ClientResponse, Propose, ProposeInTerm, Refusal};
 use crate::server::context::Cx;
-use crate::server::{MAX_CALLS, Server};
+use crate::server::{Server, max_calls};
 use crate::status::leader::KnownLeader;
 use crate::storage::map::{Namespace, Write, WriteOutcome};
 use crate::support::gate::{Applicant, Gate, Refused, Ticket};
@@ -46,7 +46,7 @@ impl Route {
         }
         let permit = match Namespace::of(&write.key) {
             Namespace::Leases => None,
-            _ => Some(server.permit().ok_or(Refusal::Busy)?),
+            _ => Some(server.permit(cx).ok_or(Refusal::Busy)?),
         };
         let id = cx.random();
         let writers = server.writers().ok_or(Refusal::NotLeader)?;
@@ -92,7 +92,8 @@ impl Client {
     pub(super) async fn write_through_gate(&self, write: Write) -> Result<u64, StoreError> {
         self.node.check_can_wait()?;
         let gate = extension::<Gate>(&self.node);
-        let limit = if extension::<KnownLeader>(&self.node).is_local() { MAX_WRITES } else { MAX_CALLS };
+        let limit =
+            if extension::<KnownLeader>(&self.node).is_local() { MAX_WRITES } else { max_calls(&self.node) };
         let started = self.node.now();
         let call = Applicant { bytes: write.len(), limit, started, timeout: self.call_timeout };
         let result = match gate.enter_lane(&self.node, self.issuer, call).await {

@@ -26,15 +26,19 @@ use crate::support::gate::Gate;
 use crate::support::overload::Excess;
 use crate::triage::Triage;
 use crate::waiters::watchers::Watchers;
+use devts::Cluster;
 use devts::rt::Disk;
 use devts::toolkit::extension;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The maximum number of user calls in flight to other nodes. A peer accepts 256 requests from this node, and
-/// the rest is reserved for reads, lease renewals and elections.
-pub(crate) const MAX_CALLS: usize = 192;
+/// Returns how many user calls may be in flight to other nodes. A quarter of the requests that a peer accepts
+/// from this node is reserved for reads, lease renewals and elections.
+pub(crate) fn max_calls(node: &Cluster) -> usize {
+    let requests = node.config().engine.requests;
+    requests - requests / 4
+}
 
 #[derive(Clone, Debug)]
 pub(super) struct Directory {
@@ -147,7 +151,7 @@ impl Common {
     }
 
     /// Returns a permit for a user call to another node, or `None` if too many calls are in flight.
-    pub(super) fn permit(&self) -> Option<Arc<()>> {
-        (Arc::strong_count(&self.calls) <= MAX_CALLS).then(|| self.calls.clone())
+    pub(super) fn permit(&self, node: &Cluster) -> Option<Arc<()>> {
+        (Arc::strong_count(&self.calls) <= max_calls(node)).then(|| self.calls.clone())
     }
 }

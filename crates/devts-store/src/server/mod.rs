@@ -75,7 +75,8 @@ use crate::storage::map::{Map, Versioned};
 use crate::waiters::watchers::Change;
 use crate::waiters::writers::Writers;
 use common::Common;
-pub(crate) use common::MAX_CALLS;
+pub(crate) use common::max_calls;
+use context::Cx;
 use devts::rt::Disk;
 use devts::{Feed, NodeId};
 use host::Host;
@@ -147,8 +148,8 @@ impl Server {
     }
 
     /// See [`Common::permit`].
-    pub(crate) fn permit(&self) -> Option<Arc<()>> {
-        self.common.permit()
+    pub(crate) fn permit(&self, cx: &Cx) -> Option<Arc<()>> {
+        self.common.permit(cx)
     }
 
     pub(crate) fn is_superseded(&self) -> bool {

@@ -54,7 +54,7 @@ impl Queries {
 
     pub(super) fn start(self, common: &mut Common, cx: &Cx) {
         for Query { peers, numbers, commands, .. } in self.0 {
-            let Some(permit) = common.permit() else {
+            let Some(permit) = common.permit(cx) else {
                 update(common, &numbers, |confirmation| confirmation.retry_later(StoreError::Busy));
                 continue;
             };
