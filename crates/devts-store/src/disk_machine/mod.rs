@@ -34,8 +34,8 @@ use std::fmt;
 /// complete program. For a state that fits into memory, a [`Machine`] is simpler.
 ///
 /// The methods run on a blocking thread, one at a time. A slow one delays later commands, but no heartbeats.
-/// A leader whose machine is stuck hands over to a healthy peer, for example once it is 30 s behind and
-/// refuses further commands.
+/// A leader whose machine hangs hands over to a peer that is well, once it is a minute behind or refuses
+/// further commands.
 ///
 /// # Positions
 ///

@@ -31,23 +31,17 @@ const URGENT_LAG: Duration = Duration::from_secs(5);
 
 /// The disks that are much slower than their peers.
 #[derive(Debug, Default)]
-pub(crate) struct Ailing {
+pub(crate) struct Unwell {
     /// These get a vote only if no other spare can.
-    pub(crate) slow: BTreeSet<DiskId>,
-    /// These also lose their vote to a healthy spare.
-    pub(crate) unable: BTreeSet<DiskId>,
-}
-
-impl Ailing {
-    fn contains(&self, disk: DiskId) -> bool {
-        self.slow.contains(&disk) || self.unable.contains(&disk)
-    }
+    pub(crate) all: BTreeSet<DiskId>,
+    /// These also lose their vote to a spare that is well.
+    pub(crate) failed: BTreeSet<DiskId>,
 }
 
 /// The leader's bookkeeping for configuration changes. Empty on other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Reconfiguration {
-    pub(crate) ailing: Ailing,
+    pub(crate) unwell: Unwell,
     /// When each absent disk was first seen to be absent.
     absent_since: SortedMap<DiskId, Duration>,
     /// When each present disk was first seen to be present.
@@ -195,8 +189,8 @@ impl Reconfiguration {
     ) -> Step {
         let Configuration { voters, learners, .. } = replica.voters();
         let spread = Spread { zone_of: &|disk| members.zone(disk), founders: replica.founders() };
-        let healthy = Vec::from_iter(spares.iter().copied().filter(|spare| !self.ailing.contains(*spare)));
-        let preferred = if healthy.is_empty() { spares } else { &healthy };
+        let well = Vec::from_iter(spares.iter().copied().filter(|spare| !self.unwell.all.contains(spare)));
+        let preferred = if well.is_empty() { spares } else { &well };
         let replace = |demote| Step { demote, promote: spread.best_spare(preferred, &voters, demote) };
         let absent_for =
             |time| voters.iter().copied().find(|disk| self.is_absent_for(*disk, time, node.now()));
@@ -213,9 +207,9 @@ impl Reconfiguration {
         if absent.is_some() && !spares.is_empty() {
             return replace(absent);
         }
-        let unable = voters.intersection(&self.ailing.unable).next().copied();
-        if unable.is_some() && !healthy.is_empty() {
-            return replace(unable);
+        let failed = voters.intersection(&self.unwell.failed).next().copied();
+        if failed.is_some() && !well.is_empty() {
+            return replace(failed);
         }
         // A non-voter can hold a vote if it was a voter before it restarted with `DEVTS_VOTE=never`, or if
         // 0.1.2 has promoted it before an upgrade. The leader is replaced last, because that costs an
@@ -244,7 +238,7 @@ impl Reconfiguration {
         if voters.len() < node.expected() || is_even || can_become_resilient {
             return replace(None);
         }
-        let (demote, promote) = spread.best_swap(&healthy, &voters, replica.me()).unzip();
+        let (demote, promote) = spread.best_swap(&well, &voters, replica.me()).unzip();
         Step { demote, promote }
     }
 }

@@ -1,4 +1,5 @@
-//! Moves the leadership away from a node that is slow, or whose disk machine does not work.
+//! Moves the leadership away from a node that is [unwell](super::health), or whose disk machine does not
+//! work.
 //!
 //! Such a leader delays or refuses the commands of all nodes, or cannot send a new node its snapshot. It does
 //! not simply step down, because its peers may have the same problem, or may need entries that only it has.
@@ -9,8 +10,8 @@ use super::common::Common;
 use super::context::Cx;
 use super::member::Member;
 use crate::raft::timer::HEARTBEAT;
-use crate::rules::health::Verdict;
 use crate::support::logging::log_line;
+use devts::__private::health::State;
 use devts::Event;
 use futures_channel::oneshot;
 use log::Level;
@@ -35,7 +36,8 @@ pub(super) struct Abdication {
     next_request: Duration,
     requests: usize,
     pauses_until: Duration,
-    /// The last term in which this node has led although it was unfit, and the number of such terms in a row.
+    /// The last term in which this node has led although it was unwell, and the number of such terms in a
+    /// row.
     term: u64,
     terms: u32,
     /// The last term whose leader has asked this node to campaign.
@@ -61,9 +63,9 @@ impl Abdication {
 
 impl Member {
     /// Only one voter should campaign, and not every voter can, so they are asked in turn.
-    pub(super) fn abdicate_if_unfit(&mut self, common: &Common, cx: &Cx) {
+    pub(super) fn abdicate_if_unwell(&mut self, common: &Common, cx: &Cx) {
         let replica = &self.replica;
-        if self.verdict == Verdict::Healthy && !common.host.hinders_leading(replica, cx.now()) {
+        if !self.should_hand_over(common, cx) {
             self.abdication.terms = 0;
             return;
         }
@@ -87,12 +89,17 @@ impl Member {
 impl Server {
     pub(crate) fn on_campaign_request(&mut self, CampaignRequest { term }: CampaignRequest, cx: &mut Cx) {
         let Some(member) = self.phase.member_mut() else { return };
-        let of_leader = member.replica.leader().map(|leader| member.verdict_of(leader, cx.now()));
-        let is_no_better = member.verdict == Verdict::Slow && of_leader == Some(Verdict::Slow);
+        let of_leader = member.replica.leader().map(|leader| member.state_of(leader, cx.now()));
+        let is_no_better = member.health.state() == State::Slow && of_leader == Some(State::Slow);
         if is_no_better || !member.may_succeed(term, &self.common, cx.now()) {
             return;
         }
-        log_line(cx, Level::Info, LOG_TARGET, "campaigning, because the leader is slow or stuck");
+        log_line(
+            cx,
+            Level::Info,
+            LOG_TARGET,
+            "campaigning, because the leader is slow, behind or has failed",
+        );
         // An election can be lost to the leader's latest entry, unless the leader pauses first. One that asks
         // again is too slow even for that.
         if std::mem::replace(&mut member.abdication.asked_in, term) != term {

@@ -9,11 +9,11 @@ use crate::raft::members::short;
 use crate::raft::quorum::quorum_of;
 use crate::raft::spread::survives_zone_loss;
 use crate::raft::voters::MIN_RESILIENT;
-use crate::rules::health::Verdict;
 use crate::status::Availability;
 use crate::storage::record::DiskId;
 use crate::support::logging::log_line;
 use devts::__private::Setting;
+use devts::__private::health::State;
 use log::Level;
 use std::time::Duration;
 
@@ -50,8 +50,8 @@ impl Member {
         let can_work = !is_full && common.host.has_state(&self.replica);
         let works = |disk: &DiskId| {
             let is_broken = *disk == self.known.me && !can_work;
-            let is_unable = self.verdict_of(*disk, cx.now()) == Verdict::Unable;
-            present.contains(disk) && !is_broken && !is_unable && !self.abstains(*disk, cx.now())
+            let is_behind = self.state_of(*disk, cx.now()) >= State::Behind;
+            present.contains(disk) && !is_broken && !is_behind && !self.abstains(*disk, cx.now())
         };
         let (working, broken): (Vec<DiskId>, Vec<DiskId>) = voters.iter().copied().partition(works);
         let quorum = quorum_of(voters.len());
@@ -164,7 +164,7 @@ impl Server {
         cx.set_gauge(
             "devts_store_slow",
             text,
-            member.is_some_and(|member| member.verdict != Verdict::Healthy).into(),
+            member.is_some_and(|member| member.health.diagnosis() != State::Well).into(),
         );
         if cx.zone().is_some() {
             let survives = availability.as_ref().and_then(|availability| availability.survives_zone_loss);

@@ -16,8 +16,9 @@ impl Server {
             member.latency.observe(cx.now());
             member.writers.tick();
             member.check_timer(&self.common, cx);
-            member.review_health(&self.common, cx);
-            member.abdicate_if_unfit(&self.common, cx);
+            member.review_health(&mut self.common, cx);
+            member.abdicate_if_unwell(&self.common, cx);
+            member.poll_health(cx);
             member.log_new_leader(cx);
             member.measure_volume(&self.common, cx);
             member.review_supplies(&self.common, cx.now());

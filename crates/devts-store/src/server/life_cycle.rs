@@ -23,6 +23,7 @@ use super::notes::Notes;
 use super::open::{Contents, Opened, explain, open_when_unlocked};
 use super::phase::{Blank, Closure, Fault, Phase};
 use super::reads::restart::Restart;
+use crate::machine::callers::pacing::Pacing;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::placement::Placement;
 use crate::raft::replica::Replica;
@@ -278,6 +279,7 @@ impl Server {
                 discard(cx, std::mem::take(&mut map.machine));
                 self.common.watchers.keep(map, applied);
                 self.common.reads.abandon_rounds(cx);
+                self.common.machine.callers.set_pacing(Pacing::default());
                 member.known
             }
         }

@@ -25,7 +25,7 @@ use crate::raft::timer::ElectionTimer;
 use crate::raft::transfers::Transfers;
 use crate::raft::transit::Transit;
 use crate::raft::voters::Reconfiguration;
-use crate::rules::health::{Judge, Verdict};
+use crate::rules::health::Monitor;
 use crate::storage::journal::{JournalState, SharedJournal};
 use crate::storage::progress::Remembered;
 use crate::storage::retained::RetainedLog;
@@ -75,9 +75,7 @@ pub(super) struct Member {
     pub(super) last_forwarded: SortedMap<NodeId, (u64, u64)>,
     pub(super) announcement: Announcement,
     pub(super) ticker: Ticker,
-    pub(super) judge: Judge,
-    /// The verdict of the judge at the last tick.
-    pub(super) verdict: Verdict,
+    pub(super) health: Monitor,
     pub(super) abdication: Abdication,
 }
 
@@ -131,8 +129,7 @@ impl Member {
             last_forwarded: SortedMap::new(),
             announcement: Announcement::default(),
             ticker: Ticker::default(),
-            judge: Judge::default(),
-            verdict: Verdict::Healthy,
+            health: Monitor::default(),
             abdication: Abdication::default(),
         }
     }

@@ -119,7 +119,7 @@ impl Member {
             self.replication.on_completed(time);
             // A node that catches up writes far more at once than its peers.
             if common.readiness.has_caught_up() && !self.replica.is_missing_commits() {
-                self.judge.on_write(time, self.latency.bytes());
+                self.health.on_write(time, self.latency.bytes(), cx.now());
             }
         }
         self.journal_state = JournalState::Idle;

@@ -8,6 +8,7 @@ use super::Server;
 use super::context::Cx;
 use super::member::Member;
 use super::phase::Closure;
+use devts::__private::health::{FAILS_AFTER, State};
 use std::time::Duration;
 
 /// How long a starting node keeps its instance from serving while it hears of no leader. It covers the
@@ -108,11 +109,12 @@ impl Server {
             }
             _ => self.interrupted_restore(cx),
         };
+        let is_behind = |member: &&Member| member.health.state() >= State::Behind;
         fixed_text
             .map(String::from)
             .or_else(|| self.doubt_about_data(cx))
             .or_else(|| self.common.host.problem(self.phase.replica()))
-            .or_else(|| member?.why_unable(&self.common, cx))
+            .or_else(|| member.filter(is_behind)?.why_unwell(&self.common, cx))
     }
 
     /// Returns whether the node is waiting for a step that has not timed out.
@@ -143,7 +145,13 @@ impl Server {
         let can_vote = self.phase.member().is_some_and(|member| member.can_quorum_vote(cx.now()));
         let replica = self.phase.replica();
         let applied = self.common.host.applied_at(replica);
-        let has_commits = !is_joining && replica.is_some_and(|replica| replica.has_caught_up(applied));
+        // A replica that still trails would pass its probe now, and fail it in a moment. One that has trailed
+        // for long without being behind only has a steady lag.
+        let is_young = self.common.readiness.started_at.is_none_or(|at| cx.now() < at + FAILS_AFTER);
+        let trails =
+            is_young && self.phase.member().is_some_and(|member| member.health.is_catching_up(cx.now()));
+        let has_commits =
+            !is_joining && !trails && replica.is_some_and(|replica| replica.has_caught_up(applied));
         let is_current = has_commits && (self.common.readiness.has_caught_up || self.has_read_clocks(cx));
         // With `DEVTS_BOOTSTRAP=never`, a store is known to exist. A deployment that continued without its
         // data could destroy the last replica.
@@ -163,9 +171,9 @@ impl Server {
     fn unavailability(&self, cx: &Cx) -> Option<String> {
         let readiness = &self.common.readiness;
         let member = self.phase.member();
-        Some(if self.common.host.is_far_behind(cx.now()) {
+        Some(if let Some(hang) = member.and_then(|member| member.hang(&self.common, cx.now())) {
             // A slow command delays all nodes, so it must not take them out of the load balancer.
-            "the store's state machine is far behind its Raft log".into()
+            hang.into()
         } else if readiness.has_caught_up {
             member?.volume.problem()?.into()
         } else if self.phase.closure() == Some(Closure::Restoring) {

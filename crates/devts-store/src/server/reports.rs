@@ -4,7 +4,8 @@
 //! also notes its own progress beside its log, which reveals a damaged end even if those peers are down. A
 //! node that finds its disk rolled back starts an [`abstention`](super::abstention).
 //!
-//! A report also says whether the voter is stalled or short of space, and whether a node is slow.
+//! A report also says whether the voter is stalled or short of space, and the [health](super::health) of
+//! its node.
 
 use super::Server;
 use super::common::Common;
@@ -12,12 +13,12 @@ use super::context::Cx;
 use super::member::Member;
 use crate::raft::message::{Packet, Revision};
 use crate::raft::replica::Replica;
-use crate::rules::health::Verdict;
 use crate::rules::rival::Rival;
 use crate::rules::space::Supply;
 use crate::rules::voting::{Voter, has_lost_end_of_log, is_rolled_back};
 use crate::storage::progress::{OwnProgress, Progress, Remembered};
 use crate::storage::record::{DiskId, Position};
+use devts::__private::health::{HANGS_AFTER, State};
 use devts::Event;
 use devts::toolkit::unblock_disk;
 use devts_proto::sorted::SortedMap;
@@ -27,8 +28,8 @@ use std::time::Duration;
 /// The interval between two reports to a peer, and the timeout of each. It is also the interval between two
 /// saves.
 pub(super) const INTERVAL: Duration = Duration::from_millis(500);
-/// How long a peer's verdict counts. A slow node's reports may be late, which must not return its vote.
-const VERDICT_TTL: Duration = Duration::from_secs(10);
+/// How long a peer's state counts. A slow node's reports may be late, which must not return its vote.
+const STATE_TTL: Duration = HANGS_AFTER;
 
 /// Reports the progress of the sender's disk.
 #[derive(Debug, Serialize, Deserialize, Event)]
@@ -45,7 +46,40 @@ pub(crate) struct ProgressReport {
     #[serde(default)]
     verdict: Verdict,
     #[serde(default)]
+    is_behind: bool,
+    #[serde(default)]
     revision: Revision,
+}
+
+/// A [`State`] in the terms of 0.1.4, which moves the vote of a node that is `Unable`. One that is only
+/// behind therefore calls itself slow.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+enum Verdict {
+    #[default]
+    Healthy,
+    Slow,
+    Unable,
+}
+
+impl Verdict {
+    fn of(state: State) -> Verdict {
+        match state {
+            State::Well => Verdict::Healthy,
+            State::Slow | State::Behind => Verdict::Slow,
+            State::Failed => Verdict::Unable,
+        }
+    }
+}
+
+impl ProgressReport {
+    fn state(&self) -> State {
+        match self.verdict {
+            Verdict::Healthy => State::Well,
+            Verdict::Slow if self.is_behind => State::Behind,
+            Verdict::Slow => State::Slow,
+            Verdict::Unable => State::Failed,
+        }
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -80,10 +114,10 @@ struct Exchange {
     stalled_until: Duration,
     /// Likewise, the space that the peer has, and until when that counts.
     supply: (Supply, Duration),
-    /// Likewise, the peer's verdict on itself.
-    verdict: (Verdict, Duration),
-    /// The space and the verdict of this node in its last report to the peer.
-    reported: (Supply, Verdict),
+    /// Likewise, the state of the peer's health.
+    state: (State, Duration),
+    /// The space and the state of this node in its last report to the peer.
+    reported: (Supply, State),
 }
 
 /// The reports that a member has exchanged with its peers since it opened its disk.
@@ -156,7 +190,7 @@ impl Reports {
 impl Server {
     /// Records a peer's report. Returns `None` without a replica, so that the peer retries.
     pub(crate) fn on_report(&mut self, report: ProgressReport, cx: &Cx) -> Option<ProgressResponse> {
-        let ProgressReport { disk, progress, is_abstaining, is_stalled, supply, verdict, .. } = report;
+        let ProgressReport { disk, progress, is_abstaining, is_stalled, supply, .. } = report;
         let now = cx.now();
         let member = self.phase.member_mut()?;
         if let Some(exchange) = member.reports.exchanges.get_mut(&disk) {
@@ -164,7 +198,7 @@ impl Server {
             exchange.abstains_until = until(is_abstaining);
             exchange.stalled_until = until(is_stalled);
             exchange.supply = (supply, until(true));
-            exchange.verdict = (verdict, now + VERDICT_TTL);
+            exchange.state = (report.state(), now + STATE_TTL);
         }
         member.review_supplies(&self.common, now);
         let Member { reports, replica, known, .. } = member;
@@ -221,12 +255,12 @@ impl Member {
         }
     }
 
-    /// Returns the verdict that a disk, which may be this node's, is known to have on itself.
-    pub(super) fn verdict_of(&self, disk: DiskId, now: Duration) -> Verdict {
-        match self.reports.exchanges.get(&disk).map(|exchange| exchange.verdict) {
-            _ if disk == self.known.me => self.verdict,
-            Some((verdict, until)) if now < until => verdict,
-            _ => Verdict::Healthy,
+    /// Returns the state in which a disk, which may be this node's, is known to be.
+    pub(super) fn state_of(&self, disk: DiskId, now: Duration) -> State {
+        match self.reports.exchanges.get(&disk).map(|exchange| exchange.state) {
+            _ if disk == self.known.me => self.health.state(),
+            Some((state, until)) if now < until => state,
+            _ => State::Well,
         }
     }
 
@@ -282,7 +316,7 @@ impl Member {
         let is_stalled = is_voter && self.is_stalled(self.known.me, cx.now());
         let is_abstaining = self.known.rollback.is_abstaining();
         let supply = if is_voter { self.supply(common) } else { Supply::Ample };
-        let verdict = self.verdict;
+        let state = self.health.state();
         let reports = &mut self.reports;
         let exchange = reports.exchanges.entry(peer).or_default();
         // Until the peer has said what it remembers, a newer report would be mistaken for an earlier one.
@@ -291,18 +325,25 @@ impl Member {
         let has_news = is_voter && exchange.confirmed != Some(progress);
         let has_problem = is_stalled
             || is_abstaining
-            || (supply, verdict) != Default::default()
+            || (supply, state) != Default::default()
             || self.known.is_superseded();
         let is_due = (unchecked.is_some() || has_news || has_problem) && cx.now() >= exchange.next_report;
-        let has_changed = std::mem::replace(&mut exchange.reported, (supply, verdict)) != (supply, verdict);
+        let has_changed = std::mem::replace(&mut exchange.reported, (supply, state)) != (supply, state);
         if !is_due && !has_changed {
             return;
         }
         exchange.next_report = cx.now() + INTERVAL;
         let handle = cx.handle();
-        let disk = self.known.me;
-        let revision = Revision::CURRENT;
-        let report = ProgressReport { disk, progress, is_abstaining, is_stalled, supply, verdict, revision };
+        let report = ProgressReport {
+            disk: self.known.me,
+            progress,
+            is_abstaining,
+            is_stalled,
+            supply,
+            verdict: Verdict::of(state),
+            is_behind: state == State::Behind,
+            revision: Revision::CURRENT,
+        };
         let response = async move { handle.request(node, report).timeout(INTERVAL).await };
         self.then(cx, response, move |member, common, cx, response| {
             let Some(exchange) = member.reports.exchanges.get_mut(&peer) else { return Ok(()) };

@@ -15,6 +15,7 @@ use crate::status::{Availability, LeaseInfo, ReplicaStatus, Status};
 use crate::storage::map::LEASES;
 use crate::support::logging::warn_throttled;
 use crate::support::stamp::Stamp;
+use devts::__private::health::State;
 use devts::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -65,11 +66,16 @@ impl Server {
         });
         let availability = self.phase.member().map(|member| {
             let availability = member.availability(&self.common, cx);
+            // An instance that does not serve has that reason in the status of its replica.
+            let serves = member.health.state() < State::Behind;
             let problems = [
                 member.known.comparison_alarm(&self.common),
                 availability.problem,
                 self.common.excess(cx).map(|excess| excess.describe().into()),
-                member.why_slow().map(|why| format!("at {}, {why}", cx.address())),
+                member
+                    .why_unwell(&self.common, cx)
+                    .filter(|_| serves)
+                    .map(|why| format!("at {}, {why}", cx.address())),
             ];
             Availability { problem: join_problems(problems), ..availability }
         });

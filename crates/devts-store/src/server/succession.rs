@@ -15,9 +15,9 @@ use super::context::Cx;
 use super::election::adapt_timeout;
 use super::member::Member;
 use crate::error::StoreError;
-use crate::rules::health::Verdict;
 use crate::storage::record::DiskId;
 use crate::support::logging::log_line;
+use devts::__private::health::State;
 use devts::Event;
 use devts::handlers::Reply;
 use futures_channel::oneshot;
@@ -154,11 +154,11 @@ impl Member {
     /// Returns whether this node may start an election although the leader of `term` is running.
     pub(super) fn may_succeed(&self, term: u64, common: &Common, now: Duration) -> bool {
         let replica = &self.replica;
-        let is_healthy = self.verdict != Verdict::Unable
+        let can_lead = self.health.state() < State::Behind
             && common.host.is_fit_to_lead(self, now)
             && !self.is_journal_full();
         let is_eligible = replica.term() == term && replica.is_current() && replica.is_voter(self.known.me);
-        is_healthy && is_eligible && !replica.is_leader() && self.may_campaign()
+        can_lead && is_eligible && !replica.is_leader() && self.may_campaign()
     }
 
     fn outcome_without_request(&self, common: &Common, cx: &Cx) -> Option<Attempt> {
@@ -173,7 +173,7 @@ impl Member {
             invalid("this node is about to stop")
         } else {
             let is_fit =
-                self.verdict == Verdict::Healthy && self.may_succeed(self.replica.term(), common, cx.now());
+                self.health.state() == State::Well && self.may_succeed(self.replica.term(), common, cx.now());
             (!is_fit).then_some(Attempt::Declined)
         }
     }

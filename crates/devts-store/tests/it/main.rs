@@ -38,6 +38,7 @@ mod new_commands;
 mod non_voters;
 mod observers;
 mod order_after_kills;
+mod ordinary_days;
 mod overload;
 mod placement;
 mod raft_core;

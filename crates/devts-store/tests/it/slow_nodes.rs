@@ -1,6 +1,7 @@
 //! A node that is much slower than its peers gives up its duties, and no other node does.
 
-use crate::disk_machine::{Instance, add_costly, directory, leader, set_sync_time};
+use crate::disk_machine::ledger::Ledger;
+use crate::disk_machine::{Instance, add_costly, directory, hang_once, leader, set_sync_time};
 use crate::hosts::{SECOND, with_hosts};
 use crate::load::{Calls, Outcome, offer};
 use crate::logs;
@@ -13,7 +14,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 /// Starts three voters and further spares with fsyncs of 2 ms, and returns them with the index of the leader.
-async fn start(world: &World, hosts: &[Machine]) -> Result<(Vec<Instance>, usize)> {
+pub(crate) async fn start(world: &World, hosts: &[Machine]) -> Result<(Vec<Instance>, usize)> {
     logs::capture();
     hosts.iter().for_each(|host| set_sync_time(host, 2));
     let mut nodes = Instance::start_all(&hosts[..3]).await?;
@@ -24,7 +25,7 @@ async fn start(world: &World, hosts: &[Machine]) -> Result<(Vec<Instance>, usize
 }
 
 /// Sends ten commands a second to the instances that pass `can_serve`.
-async fn balance(world: &World, nodes: &[&Instance], seconds: u32) -> Calls {
+pub(crate) async fn balance(world: &World, nodes: &[&Instance], seconds: u32) -> Calls {
     let call = async |number: usize| {
         let serving = Vec::from_iter(nodes.iter().filter(|node| node.process.can_serve().is_ok()));
         add_costly(&serving[number % serving.len()].store).await
@@ -32,7 +33,7 @@ async fn balance(world: &World, nodes: &[&Instance], seconds: u32) -> Calls {
     offer(world, &[(10, seconds)], call).await
 }
 
-async fn votes(node: &Instance) -> bool {
+pub(crate) async fn votes(node: &Instance) -> bool {
     let node = node.store.node();
     status(node).await.into_iter().any(|(id, status)| id == node.id() && status.unwrap().votes)
 }
@@ -199,7 +200,7 @@ fn follower_whose_disk_or_link_cannot_keep_up_leaves_the_load_balancer() {
 
 #[test]
 fn voter_whose_disk_hangs_or_is_full_loses_its_vote_to_a_spare() {
-    for is_full in [false, true] {
+    for (is_full, seconds) in [(false, 20), (true, 75)] {
         with_hosts(5, async |world, hosts| {
             let (nodes, leader) = start(world, &hosts[..4]).await?;
             let [broken, other] = [1, 2].map(|offset| (leader + offset) % 3);
@@ -207,9 +208,9 @@ fn voter_whose_disk_hangs_or_is_full_loses_its_vote_to_a_spare() {
                 true => hosts[broken].disk().set_capacity(Some(0)),
                 false => set_sync_time(&hosts[broken], 1_000_000),
             }
-            for _ in 0..300 {
+            for _ in 0..4 * seconds {
                 nodes[other].store.apply(vec![0; 10_000].into()).await?;
-                world.sleep(SECOND / 10).await;
+                world.sleep(SECOND / 4).await;
             }
             assert!(votes(&nodes[3]).await, "{is_full}");
             assert_eq!(nodes[other].gauge("devts_store_failures_tolerated").await, 1);
@@ -219,6 +220,27 @@ fn voter_whose_disk_hangs_or_is_full_loses_its_vote_to_a_spare() {
             Ok(())
         });
     }
+}
+
+#[test]
+fn leader_that_only_reports_its_health_keeps_its_duties() {
+    with_hosts(8, async |world, hosts| {
+        logs::capture();
+        let start = async |host: &Machine| {
+            let ledger = Ledger::open(directory(host, "engine"))?;
+            Instance::start_configured(host, 3, ledger, |node| node.enforce_health(false)).await
+        };
+        let nodes = try_join_all(hosts[..3].iter().map(start)).await?;
+        let hung = leader(world, &nodes).await;
+        let writer = nodes[(hung + 1) % 3].store.within(600 * SECOND);
+        nodes[hung].before("apply", hang_once(&hosts[hung], 80));
+        let calls = offer(world, &[(2, 75)], async |_| add_costly(&writer).await).await;
+        assert!(calls.slowest_from(0) < SECOND / 10);
+        assert_eq!(logs::count("because `DEVTS_HEALTH` is `report`"), 2);
+        assert!(nodes[hung].problem().await.unwrap().contains("has failed"));
+        assert_eq!(nodes[hung].gauge("devts_store_leads").await, 1);
+        Ok(nodes[hung].process.can_serve()?)
+    });
 }
 
 #[test]

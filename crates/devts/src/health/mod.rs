@@ -20,12 +20,15 @@ use std::time::Duration;
 
 /// A lag up to this is never held against a node.
 pub const HARMLESS_LAG: Duration = Duration::from_secs(1);
-/// A replica with this lag holds back its own commands, and is [`State::Behind`] if most peers are better off.
+/// A replica with this lag holds back its own commands.
 pub const MAX_LAG: Duration = Duration::from_secs(3);
+/// A replica is [`State::Slow`] or [`State::Behind`] once it has been much slower than most peers for this
+/// long. Noisy disks stall for seconds, and the calls that it holds back fail only later.
+pub const UNWELL_AFTER: Duration = MAX_LAG.saturating_mul(2);
 /// Any node with this lag fails `ready()`, whatever its peers do.
 pub const HANGS_AFTER: Duration = Duration::from_secs(10);
-/// A turn that has run for this long makes its node [`State::Behind`] if callers wait for it. A write makes it
-/// [`State::Failed`], because a long turn may be intended, but a stalled disk never is.
+/// A turn that has run for this long makes its node [`State::Behind`] if callers wait for it. A write makes
+/// it [`State::Failed`], because a long turn may be intended, but a stalled disk never is.
 pub const STALLS_AFTER: Duration = Duration::from_secs(15);
 /// A node has [`State::Failed`] once it has been behind for this long, and its lag is as long.
 pub const FAILS_AFTER: Duration = Duration::from_secs(60);
@@ -79,6 +82,11 @@ impl Health {
     /// Returns the result of the last [`review`](Health::review).
     pub fn state(&self) -> State {
         self.state
+    }
+
+    /// Returns whether the node is slow, which a worse state hides.
+    pub fn is_slow(&self) -> bool {
+        self.slow.is_active()
     }
 
     /// Returns whether the node is no longer behind, but has yet to show that for long enough.

@@ -1,5 +1,6 @@
 //! `Spell`: a period in which a node is unwell, and the probation after it.
 
+use super::UNWELL_AFTER;
 use std::time::Duration;
 
 /// It keeps a node from flapping, because a cause that returns during the probation continues the spell.
@@ -15,14 +16,15 @@ struct Period {
 }
 
 impl Spell {
-    /// The probation is as long as the spell has been, but at most `longest_probation`.
+    /// The probation is as long as the spell has been, but at most `longest_probation`. No cause is noticed
+    /// within less than [`UNWELL_AFTER`], so that time counts too.
     pub(super) fn review(&mut self, has_cause: bool, longest_probation: Duration, now: Duration) {
-        let ends_at = |period: &Period| period.until + longest_probation.min(period.until - period.since);
+        let probation = |period: &Period| longest_probation.min(period.until - period.since + UNWELL_AFTER);
         self.0 = match self.0 {
             period if has_cause => {
                 Some(Period { since: period.map_or(now, |period| period.since), until: now, has_cause })
             }
-            Some(period) if now < ends_at(&period) => Some(Period { has_cause, ..period }),
+            Some(period) if now < period.until + probation(&period) => Some(Period { has_cause, ..period }),
             _ => None,
         };
     }

@@ -25,7 +25,7 @@ fn stalled(stall: Range<u64>, second: u64) -> Symptoms {
     let lag = lag_during(stall, second);
     Symptoms {
         lag,
-        holds_up_callers: lag >= super::MAX_LAG,
+        holds_up_callers: lag >= super::UNWELL_AFTER,
         do_most_peers_serve: true,
         ..Symptoms::default()
     }
@@ -33,15 +33,15 @@ fn stalled(stall: Range<u64>, second: u64) -> Symptoms {
 
 #[test]
 fn node_returns_after_as_long_as_it_was_behind_and_as_soon_after_each_relapse() {
-    assert_eq!(changes(|second| stalled(0..6, second)), [(3, Behind), (7, Well)]);
-    let rounds = [0, 300, 600, 900].map(|start| [(start + 3, Behind), (start + 24, Well)]);
+    assert_eq!(changes(|second| stalled(0..9, second)), [(6, Behind), (16, Well)]);
+    let rounds = [0, 300, 600, 900].map(|start| [(start + 6, Behind), (start + 24, Well)]);
     assert_eq!(changes(|second| stalled(0..15, second % 300)), rounds.concat());
 }
 
 #[test]
 fn node_fails_only_after_a_minute_behind_and_with_such_a_lag() {
-    assert_eq!(changes(|second| stalled(0..100, second)), [(3, Behind), (63, Failed), (109, Well)]);
-    assert_eq!(changes(|second| stalled(0..10, second % 10)), [(3, Behind)]);
+    assert_eq!(changes(|second| stalled(0..100, second)), [(6, Behind), (66, Failed), (109, Well)]);
+    assert_eq!(changes(|second| stalled(0..10, second % 10)), [(6, Behind)]);
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn node_stays_while_most_of_its_peers_do_not_serve() {
     let shared = |second| Symptoms { write: lag_during(0..100, second), ..Symptoms::default() };
     assert_eq!(changes(shared), []);
     let followed = |second| Symptoms { do_most_peers_serve: second < 20, ..stalled(0..100, second) };
-    assert_eq!(changes(followed), [(3, Behind), (20, Well)]);
+    assert_eq!(changes(followed), [(6, Behind), (20, Well)]);
 }
 
 #[test]

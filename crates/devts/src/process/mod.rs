@@ -48,7 +48,8 @@ use std::time::Duration;
 /// # #[devts::node("orders")] impl devts::Node for Orders {}
 /// # struct Chat;
 /// # #[devts::node("chat")] impl devts::Node for Chat {}
-/// # async fn serve(_: devts::NodeHandle<Orders>, _: devts::NodeHandle<Chat>) -> std::io::Result<()> { Ok(()) }
+/// # async fn serve(_: devts::NodeHandle<Orders>, _: devts::NodeHandle<Chat>) -> std::io::Result<()> { Ok(())
+/// }
 /// # async fn run() -> devts::Result {
 /// let process = devts::Process::from_env()?;
 /// let orders = process.join(Orders).await?;

@@ -10,6 +10,8 @@ pub(crate) struct Call {
     pub(crate) id: u64,
     /// The position of the call among those of this node.
     pub(crate) number: u64,
+    /// Whether the call is urgent, or is ahead of an urgent one.
+    pub(crate) never_pauses: bool,
     /// `None` until a peer may be unable to decode the command.
     pub(crate) confirmation: Option<Box<Confirmation>>,
 }

@@ -1,12 +1,13 @@
 //! Tracks the commands of this node's callers until they are applied.
 //!
-//! A command enters the [`inbox`], *waits* in the [lane](crate::support::lanes) of its issuer for admission
-//! and for room in the [`window`], and is then [`sent`] to the leader in a batch. One that the leader has
-//! refused or lost waits again in its old place, and must be admitted again.
+//! A command enters the [`inbox`], *waits* in the [lane](crate::support::lanes) of its issuer for admission,
+//! for room in the [`window`] and for [slower replicas](pacing), and is then [`sent`] to the leader in a
+//! batch. One that the leader has refused or lost waits again in its old place, and must be admitted again.
 
 pub(crate) mod call;
 mod gathering;
 pub(crate) mod inbox;
+pub(crate) mod pacing;
 pub(crate) mod sent;
 #[cfg(test)]
 mod tests;
@@ -18,10 +19,12 @@ use crate::error::StoreError;
 use crate::storage::record::Position;
 use crate::support::byte_limit::{ByteLimit, Flight};
 use crate::support::lanes::{Issuer, Lane, Lanes};
+use crate::support::overload::Priority;
 use call::{Call, Pause};
 use devts::__private::Overload;
 use gathering::Gathering;
 use inbox::{Arrivals, Outcome};
+use pacing::Pacing;
 use sent::{Batch, Sendable, Sent, SentCommand};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -51,6 +54,10 @@ pub(crate) struct Callers {
     sent: Sent,
     gathering: Gathering,
     window: Window,
+    pacing: Pacing,
+    /// The bulk calls that have been applied during the present pause, with their replies.
+    withheld: Vec<(Call, Box<dyn AnyReply>)>,
+    bulk_sent_at: Option<Duration>,
     /// The size of the sent commands beyond which further ones wait.
     byte_limit: ByteLimit,
     /// The batches that are being timed for that limit, each with the id of its last command.
@@ -75,15 +82,16 @@ impl Callers {
 
     /// Returns whether no command is pending.
     pub(crate) fn is_idle(&self) -> bool {
-        !self.has_waiting() && self.sent.is_empty()
+        !self.has_waiting() && self.sent.is_empty() && !self.has_paused_calls()
     }
 
     fn has_waiting(&self) -> bool {
         self.arrivals.is_some() || self.next_waiting().is_some()
     }
 
+    /// Returns the call whose turn is next, among those that are not paused.
     fn next_waiting(&self) -> Option<&Call> {
-        self.waiting.peek(VecDeque::front)
+        self.waiting.peek(|lane| lane.front().filter(|_| !self.pacing.holds_back(lane, &self.window)))
     }
 
     fn lane_of(&mut self, call: &Call) -> &mut VecDeque<Call> {
@@ -95,12 +103,14 @@ impl Callers {
     }
 
     fn is_window_full(&self) -> bool {
-        self.next_waiting().is_some_and(|next| self.sent.len() >= self.window.size(next.request.timeout))
+        self.next_waiting()
+            .is_some_and(|next| self.sent.len() >= self.pacing.window_for(&next.request, &self.window))
     }
 
-    /// Returns whether calls wait because this node or the leader has too many commands in progress.
+    /// Returns whether calls wait because this node, the leader or a slower replica has too many commands
+    /// in progress.
     pub(crate) fn is_congested(&self) -> bool {
-        self.is_window_full() || self.refused == Some(StoreError::Busy)
+        self.is_window_full() || self.has_paused_calls() || self.refused == Some(StoreError::Busy)
     }
 
     /// Returns whether the excess of an issuer has been refused lately.
@@ -138,8 +148,14 @@ impl Callers {
             };
             self.last_number += 1;
             self.check.iter().for_each(|check| check.call_started(id, sequence));
-            let call = Call { request, id, number: self.last_number, confirmation: None };
-            self.lane_of(&call).push_back(call);
+            let call =
+                Call { request, id, number: self.last_number, never_pauses: false, confirmation: None };
+            let is_urgent = call.request.priority == Priority::Urgent;
+            let lane = self.lane_of(&call);
+            lane.push_back(call);
+            if is_urgent {
+                pacing::exempt(lane);
+            }
         }
     }
 
@@ -183,15 +199,15 @@ impl Callers {
         let mut sized_for = None;
         let mut window = 0;
         while bytes < BATCH_BYTES
-            && let Some(timeout) = self.next_waiting().map(|call| call.request.timeout)
+            && let Some(Call { request, .. }) = self.next_waiting()
         {
-            if sized_for.replace(timeout) != Some(timeout) {
-                window = self.window.size(timeout);
+            if sized_for.replace(request.timeout) != Some(request.timeout) {
+                window = self.pacing.window_for(request, &self.window);
             }
             if self.sent.len() + admitted.len() >= window {
                 break;
             }
-            let mut call = self.waiting.pop(VecDeque::pop_front).expect("its timeout was just read");
+            let mut call = self.pop_waiting().expect("its timeout was just read");
             if call.request.reply.is_canceled() {
                 continue;
             }
@@ -213,6 +229,11 @@ impl Callers {
         }
         kept.into_iter().rev().for_each(|call| self.lane_of(&call).push_front(call));
         admitted
+    }
+
+    fn pop_waiting(&mut self) -> Option<Call> {
+        let Callers { waiting, pacing, window, .. } = self;
+        waiting.pop(|lane| if pacing.holds_back(lane, window) { None } else { lane.pop_front() })
     }
 
     /// Returns the waiting call with this number.
@@ -245,6 +266,9 @@ impl Callers {
     pub(crate) fn begin_batch(&mut self, term: u64, calls: Vec<Call>, now: Duration) -> Batch {
         let load = self.window.load(self.sent.len());
         let last = calls.last().map(|call| (call.id, call.request.timeout));
+        if calls.last().is_some_and(|call| call.request.is_bulk()) {
+            self.bulk_sent_at = Some(now);
+        }
         let batch = self.sent.begin_batch(term, calls, load, now);
         if let Some((id, timeout)) = last.filter(|_| self.sent.bytes() > BATCH_BYTES) {
             self.timed.push_back((id, Flight { sent_at: now, bytes: self.sent.bytes(), timeout }));
@@ -286,7 +310,7 @@ impl Callers {
                 self.served += 1;
                 self.window.on_reply(load);
                 self.gathering.on_reply(sent_at);
-                return self.end(call, Ok(reply));
+                return self.reply(call, reply);
             }
             self.end(call, Err(StoreError::Unknown)); // it was in a snapshot, or an operator has skipped it
         }
@@ -339,6 +363,7 @@ impl Callers {
             self.timed.pop_front();
             self.byte_limit.on_end(flight, now);
         }
+        self.release_replies(|call| call.request.waiting(now).is_late());
         let error = self.refused.clone().unwrap_or(StoreError::NoMajority);
         self.fail_waiting(|call, _| has_ended(call).then(|| error.clone()));
         self.waiting.prune(VecDeque::is_empty, now);

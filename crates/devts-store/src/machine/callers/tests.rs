@@ -1,8 +1,9 @@
 //! Tests of when commands are sent and resent, and of the errors of their callers.
 
-use super::inbox::Outcome;
 use super::inbox::tests::{DEADLINE, request};
-use super::{Batch, Callers, Position, Sendable, StoreError, Verdict};
+use super::inbox::{Outcome, Request};
+use super::pacing::{Pacing, Paused};
+use super::{Batch, Callers, Position, Priority, Sendable, StoreError, Verdict};
 use crate::support::inbox::Inbox;
 use futures_channel::oneshot::Receiver;
 use std::sync::Arc;
@@ -164,4 +165,17 @@ fn only_a_call_that_steps_aside_is_overtaken() {
     });
     assert_eq!(Vec::from_iter(admitted.iter().map(|call| call.id)), [u64::from('b')]);
     assert_eq!(sent_at(&mut callers, 1, (1, 5)).unwrap().1, "acd");
+}
+
+#[test]
+fn paused_commands_go_along_with_an_urgent_one_however_many_they_are() {
+    let mut callers = Callers::default();
+    callers.set_pacing(Pacing { is_on: true, paused: Some(Paused::All), is_cautious: false });
+    let _outcomes = Vec::from_iter((0..100).map(|_| submit(&mut callers, 'a')));
+    assert!(sent_at(&mut callers, 1, (1, 5)).is_none() && callers.is_congested());
+    let (request, _outcome) = request("b");
+    let urgent = Request { priority: Priority::Urgent, ..request };
+    callers.on_arrivals(Arc::new(Inbox::default()).push(urgent).unwrap());
+    callers.take_arrivals(|| 0);
+    assert!(sent_at(&mut callers, 1, (1, 5)).is_some());
 }

@@ -24,6 +24,9 @@ const GROWTH: usize = 4;
 /// It must not exceed the aim of the default timeout. A node that aims higher than the others takes all work
 /// for itself, because they measure too much of it and keep narrowing their windows.
 const MAX_WORK: Duration = Duration::from_secs(1);
+/// A cautious writer divides [`INITIAL`] and [`MAX_WORK`] by this, because that work takes a slower replica
+/// several times as long.
+const CAUTION: u32 = 4;
 /// The time of a batch with at most this many commands may be all overhead.
 const SMALL_BATCH: usize = 4;
 
@@ -31,6 +34,8 @@ const SMALL_BATCH: usize = 4;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Load {
     worked: Duration,
+    /// The commands of all nodes on which the machine has worked.
+    applied: usize,
     /// The commands in progress, up to and including this one. The later ones of its batch may still be
     /// unapplied at its reply, so their work is not measured.
     commands: usize,
@@ -46,8 +51,9 @@ impl Load {
 
 #[derive(Debug, Default)]
 pub(super) struct Window {
-    /// The total time that the machine has worked.
+    /// The total time that the machine has worked, and on how many commands.
     worked: Duration,
+    applied: usize,
     /// Belongs to the last command that the machine has applied in its present batch.
     last_reply: Option<Load>,
     /// The latest measurement: this many commands have waited for this much work.
@@ -58,7 +64,7 @@ pub(super) struct Window {
 
 impl Window {
     pub(super) fn load(&self, commands: usize) -> Load {
-        Load { worked: self.worked, commands }
+        Load { worked: self.worked, applied: self.applied, commands }
     }
 
     pub(super) fn on_reply(&mut self, sent_with: Load) {
@@ -76,21 +82,34 @@ impl Window {
             self.overhead = time;
         }
         self.worked += time;
-        if let Some(Load { worked, commands }) = self.last_reply.take() {
-            self.measured = Load { worked: self.worked - worked, commands };
+        self.applied = self.applied.wrapping_add(commands);
+        if let Some(Load { worked, applied, commands }) = self.last_reply.take() {
+            let applied = self.applied.wrapping_sub(applied);
+            self.measured = Load { worked: self.worked - worked, applied, commands };
         }
     }
 
     /// Returns how many commands may be in progress, including one with this timeout. That is at least one.
     pub(super) fn size(&self, timeout: Duration) -> usize {
-        let Load { worked, commands } = self.measured;
-        let most = INITIAL.max(GROWTH * commands);
+        self.size_for(INITIAL, MAX_WORK, timeout)
+    }
+
+    /// Like [`size`](Window::size), for a writer that may leave slower replicas behind.
+    pub(super) fn cautious_size(&self, timeout: Duration) -> usize {
+        self.size_for(INITIAL / CAUTION as usize, MAX_WORK / CAUTION, timeout)
+    }
+
+    fn size_for(&self, initial: usize, max_work: Duration, timeout: Duration) -> usize {
+        let Load { worked, applied, commands } = self.measured;
+        let most = initial.max(GROWTH * commands);
         if worked.is_zero() {
             return most;
         }
         // A command waits for two batches: the one in progress, and its own. With an aim of only twice their
         // overhead, no time would be left for the batches to grow.
-        let aim = (timeout / 8).min(MAX_WORK).max((timeout / 2).min(3 * self.overhead));
+        let aim = (timeout / 8).min(max_work).max((timeout / 2).min(3 * self.overhead));
+        // Behind the flood of another node, one or two commands at a time are too few for even a quiet one.
+        let commands = commands.max(applied.min(SMALL_BATCH));
         let fitting = commands as f64 * aim.div_duration_f64(worked);
         // The extra command lets a node with a small share gain on the others, until all have the same.
         most.min((fitting.round() as usize).saturating_add(1))
@@ -118,6 +137,14 @@ mod tests {
             [TIMEOUT / 4, TIMEOUT * 100, Duration::ZERO].map(|timeout| window.size(timeout)),
             [26, 101, 1]
         );
+    }
+
+    #[test]
+    fn quiet_node_keeps_a_few_commands_behind_the_work_of_others() {
+        let mut window = Window::default();
+        window.on_reply(window.load(1));
+        window.on_batch(50, Duration::from_secs(2));
+        assert_eq!(window.size(TIMEOUT), 3);
     }
 
     #[test]

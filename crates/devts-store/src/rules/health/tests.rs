@@ -1,54 +1,65 @@
-//! Three voters whose judges observe each second, and poll each other every other one.
+//! Three voters whose monitors observe and poll each other every second.
 
-use super::{Judge, Observation, Poll, Verdict};
+use super::{Measurements, Monitor, Observation, Peer, Poll};
+use crate::machine::callers::pacing::Paused;
+use devts::__private::health::State;
 use std::time::Duration;
 
 /// What a node does in a second: the index that it has applied, and the milliseconds of its write, if any.
 type Behaviour<'a> = &'a dyn Fn(u64) -> (u64, Option<u64>);
 
-/// Returns the seconds in which each node has this verdict. `last` gives the commit index.
-fn seconds_with(verdict: Verdict, last: impl Fn(u64) -> u64, nodes: [Behaviour<'_>; 3]) -> [Vec<u64>; 3] {
-    let mut judges = [(); 3].map(|()| Judge::default());
+fn poll_of(voters: [Measurements; 2]) -> Poll {
+    Poll {
+        peers: voters.map(|measurements| Peer { measurements, votes: true, is_well: true }).into(),
+        quorum: 2,
+    }
+}
+
+/// Returns the seconds in which the monitor of each node fulfils `holds`. `last` gives the commit index.
+fn seconds_with(
+    holds: impl Fn(&Monitor, Duration) -> bool,
+    last: impl Fn(u64) -> u64,
+    nodes: [Behaviour<'_>; 3],
+) -> [Vec<u64>; 3] {
+    let mut monitors = [(); 3].map(|()| Monitor::default());
     let mut seconds = [(); 3].map(|()| Vec::new());
     for second in 0..200 {
         let now = Duration::from_secs(second);
-        for (judge, node) in judges.iter_mut().zip(nodes) {
+        for (monitor, node) in monitors.iter_mut().zip(nodes) {
             let (applied, write) = node(second);
-            write.into_iter().for_each(|millis| judge.on_write(Duration::from_millis(millis), 100));
-            judge.observe(
-                Observation { applied, committed: last(second), has_work: applied < last(second) },
-                now,
-            );
+            write.into_iter().for_each(|millis| monitor.on_write(Duration::from_millis(millis), 100, now));
+            monitor.observe(Observation { applied, committed: last(second), ..Observation::default() }, now);
         }
-        let all = judges.each_ref().map(|judge| (judge.measurements(now), true));
-        for (index, judge) in judges.iter_mut().enumerate() {
-            if second.is_multiple_of(2) {
-                let peers = vec![all[(index + 1) % 3], all[(index + 2) % 3]];
-                let poll = Poll {
-                    peers,
-                    quorum: 2,
-                    writes: judge.take_writes(),
-                    current_write: None,
-                    is_starting: false,
-                    is_holding: false,
-                };
-                judge.on_poll(&poll, now);
-            }
-            seconds[index].extend((judge.verdict(now) == verdict).then_some(second));
+        let all = monitors.each_ref().map(|monitor| monitor.measurements(now));
+        for (index, monitor) in monitors.iter_mut().enumerate() {
+            monitor.on_poll(&poll_of([all[(index + 1) % 3], all[(index + 2) % 3]]), now);
+            monitor.observe(monitor.observed, now);
+            seconds[index].extend(holds(monitor, now).then_some(second));
         }
     }
     seconds
 }
 
-/// The seconds in which each node is unable, while the log grows by ten entries a second.
-fn unable(applied: [&dyn Fn(u64) -> u64; 3]) -> [Vec<u64>; 3] {
+fn is_out(monitor: &Monitor, _: Duration) -> bool {
+    monitor.state() >= State::Behind
+}
+
+/// Like [`seconds_with`], while the log grows by ten entries a second.
+fn under_load(
+    holds: impl Fn(&Monitor, Duration) -> bool,
+    applied: [&dyn Fn(u64) -> u64; 3],
+) -> [Vec<u64>; 3] {
     let [first, second, third] = applied.map(|applied| move |second| (applied(second), None));
-    seconds_with(Verdict::Unable, |second| 10 * second, [&first, &second, &third])
+    seconds_with(holds, |second| 10 * second, [&first, &second, &third])
+}
+
+fn out(applied: [&dyn Fn(u64) -> u64; 3]) -> [Vec<u64>; 3] {
+    under_load(is_out, applied)
 }
 
 fn slow(write: [&dyn Fn(u64) -> Option<u64>; 3]) -> [Vec<u64>; 3] {
     let [first, second, third] = write.map(|write| move |second| (second, write(second)));
-    seconds_with(Verdict::Slow, |second| second, [&first, &second, &third])
+    seconds_with(|monitor, _| monitor.state() == State::Slow, |second| second, [&first, &second, &third])
 }
 
 fn only_first(seconds: impl IntoIterator<Item = u64>) -> [Vec<u64>; 3] {
@@ -59,51 +70,75 @@ fn keeps_up(second: u64) -> u64 {
     10 * second
 }
 
-#[test]
-fn node_that_hangs_is_unable_until_some_time_after_it_has_caught_up_and_longer_after_a_relapse() {
-    let hangs = |second| match second {
-        0..20 => 0,
-        100..120 => 1000,
-        _ => keeps_up(second),
-    };
-    assert_eq!(unable([&hangs, &keeps_up, &keeps_up]), only_first((8..30).chain(108..140)));
+/// The first entry that it does not apply is committed at the start of the stall.
+fn stalls_during(stall: std::ops::Range<u64>) -> impl Fn(u64) -> u64 {
+    move |second| keeps_up(if stall.contains(&second) { stall.start - 1 } else { second })
 }
 
 #[test]
-fn short_hang_is_no_verdict() {
-    let hangs = |second| if (10..16).contains(&second) { 100 } else { keeps_up(second) };
-    assert_eq!(unable([&hangs, &keeps_up, &keeps_up]), only_first([]));
+fn node_that_hangs_is_out_until_some_time_after_it_has_caught_up_and_no_longer_after_a_relapse() {
+    let hangs = |second| stalls_during(10..30)(second).min(stalls_during(110..130)(second));
+    assert_eq!(out([&hangs, &keeps_up, &keeps_up]), only_first((16..39).chain(116..139)));
 }
 
 #[test]
-fn node_that_manages_most_of_the_load_is_unable_once_it_is_seconds_behind() {
-    assert_eq!(unable([&|second| 8 * second, &keeps_up, &keeps_up]), only_first(16..200));
+fn short_hang_changes_nothing() {
+    assert_eq!(out([&stalls_during(10..16), &keeps_up, &keeps_up]), only_first([]));
 }
 
 #[test]
-fn most_nodes_are_never_unable() {
-    assert_eq!(unable([&|_| 0, &|_| 0, &keeps_up]), only_first([]));
-    let [_, others @ ..] = unable([&|second| 5 * second, &|second| 8 * second, &keeps_up]);
+fn node_fails_only_after_a_minute() {
+    let has_failed = |monitor: &Monitor, _| monitor.state() == State::Failed;
+    let failed = |stall| under_load(has_failed, [&stalls_during(stall), &keeps_up, &keeps_up]);
+    assert_eq!([failed(10..70), failed(10..100)], [only_first([]), only_first(76..109)]);
+}
+
+#[test]
+fn node_that_manages_most_of_the_load_is_out_once_it_is_seconds_behind() {
+    assert_eq!(out([&|second| 8 * second, &keeps_up, &keeps_up]), only_first(31..200));
+}
+
+#[test]
+fn most_nodes_are_never_out() {
+    assert_eq!(out([&|_| 0, &|_| 0, &keeps_up]), only_first([]));
+    let [_, others @ ..] = out([&|second| 5 * second, &|second| 8 * second, &keeps_up]);
     assert_eq!(others, [[0; 0]; 2]);
 }
 
 #[test]
 fn node_may_be_further_behind_if_its_peers_are_behind_too() {
     let behind = |seconds| move |second: u64| 10 * second.saturating_sub(seconds);
-    assert_eq!(unable([&behind(5), &behind(1), &behind(1)]), only_first([]));
+    assert_eq!(out([&behind(8), &behind(3), &behind(3)]), only_first([]));
 }
 
 #[test]
-fn slow_command_may_take_almost_twice_as_long_as_on_the_peers() {
+fn slow_command_may_take_several_times_as_long_as_on_the_peers() {
     let done_at = |end| move |second| (u64::from(second >= end), None);
-    let seconds = seconds_with(Verdict::Unable, |_| 1, [&done_at(58), &done_at(30), &done_at(30)]);
-    assert_eq!(seconds, only_first([]));
+    assert_eq!(seconds_with(is_out, |_| 1, [&done_at(110), &done_at(30), &done_at(30)]), only_first([]));
 }
 
 #[test]
-fn slow_disk_has_its_verdict_after_some_seconds_and_keeps_it_for_a_while() {
+fn writer_pauses_for_a_peer_that_trails_until_that_one_is_out() {
+    let paused = |of| move |monitor: &Monitor, now| monitor.pacing(now).paused == Some(of);
+    let stalls = stalls_during(10..100);
+    assert_eq!(under_load(paused(Paused::Bulk), [&keeps_up, &keeps_up, &stalls])[0], [11, 12, 13, 14, 15]);
+    assert_eq!(under_load(paused(Paused::All), [&keeps_up, &keeps_up, &stalls]), only_first([]));
+}
+
+#[test]
+fn pauses_for_most_peers_have_gaps_and_end_once_those_hang() {
+    let is_paused = |monitor: &Monitor, now| monitor.pacing(now).paused == Some(Paused::All);
+    let stalls = stalls_during(10..100);
+    assert_eq!(
+        under_load(is_paused, [&keeps_up, &stalls, &stalls]),
+        only_first([11, 12, 13, 15, 16, 17, 19])
+    );
+}
+
+#[test]
+fn slow_disk_is_noticed_after_some_seconds_and_is_remembered_for_a_while() {
     let for_a_minute = |second| Some(if (1..60).contains(&second) { 30 } else { 2 });
-    assert_eq!(slow([&for_a_minute, &|_| Some(2), &|_| Some(2)]), only_first(8..88));
+    assert_eq!(slow([&for_a_minute, &|_| Some(2), &|_| Some(2)]), only_first(7..89));
 }
 
 #[test]
@@ -119,10 +154,54 @@ fn disk_is_not_slow_if_that_is_noise_or_goes_unnoticed_or_a_quorum_is_no_faster(
 #[test]
 fn noise_counts_only_half_in_the_write_time_that_peers_compare_with() {
     let reported = |millis: [u64; 2]| {
-        let mut judge = Judge::default();
-        millis.map(Duration::from_millis).into_iter().for_each(|time| judge.on_write(time, 100));
-        judge.take_writes();
-        judge.measurements(Duration::ZERO).write_time.unwrap().as_millis()
+        let mut monitor = Monitor::default();
+        for time in millis.map(Duration::from_millis) {
+            monitor.on_write(time, 100, Duration::ZERO);
+        }
+        monitor.measurements(Duration::ZERO).write_time.unwrap().as_millis()
     };
     assert_eq!([[10, 10], [2, 34]].map(reported), [10, 5]);
+}
+
+fn after_polls(observation: Observation, poll_at: impl Fn(u64) -> Poll, seconds: u64) -> Vec<State> {
+    let mut monitor = Monitor::default();
+    let state_at = |second| {
+        let now = Duration::from_secs(second);
+        monitor.on_poll(&poll_at(second), now);
+        monitor.observe(observation, now);
+        monitor.state()
+    };
+    (0..seconds).map(state_at).collect()
+}
+
+fn serving(lag_seconds: u64) -> Measurements {
+    Measurements { progress: Some(10), lag: Duration::from_secs(lag_seconds), write_time: None }
+}
+
+#[test]
+fn node_that_hangs_stays_out_during_a_lost_response_and_a_slow_command_of_its_peers() {
+    let poll_at = |second: u64| match second {
+        10..13 => poll_of([serving(0), Measurements::default()]),
+        _ => poll_of([serving(second.saturating_sub(20)); 2]),
+    };
+    let states = after_polls(Observation::default(), poll_at, 60);
+    assert_eq!(states[6..], [State::Behind; 54]);
+}
+
+#[test]
+fn node_that_refuses_its_callers_is_behind_sooner_unless_they_are_bulk_writers() {
+    let first_out = |has_bulk_writer| {
+        let observation =
+            Observation { are_callers_waiting: true, has_bulk_writer, ..Observation::default() };
+        after_polls(observation, |_| poll_of([serving(0); 2]), 10)
+            .partition_point(|state| *state == State::Well)
+    };
+    assert_eq!([false, true].map(first_out), [2, 6]);
+}
+
+#[test]
+fn node_whose_write_hangs_does_not_count_as_serving() {
+    let mut monitor = Monitor::default();
+    monitor.observe(Observation { write: Duration::from_secs(10), ..Observation::default() }, Duration::ZERO);
+    assert_eq!((monitor.state(), monitor.measurements(Duration::ZERO).progress), (State::Well, None));
 }

@@ -11,8 +11,8 @@ use crate::raft::replica::Replica;
 use crate::raft::timer::HEARTBEAT;
 use crate::server::Server;
 use crate::server::context::Cx;
-use crate::server::host::condition::MAX_LAG;
 use crate::server::member::Member;
+use devts::__private::health::MAX_LAG;
 use std::time::Duration;
 
 /// The backlog beyond which a node accepts no further commands.
@@ -43,12 +43,17 @@ impl Worker {
         (self.backlog.bytes() > MAX_FOR_COMMANDS).then_some(refusal)
     }
 
+    /// Returns the lag of the replica, unless the machine is waiting for entries.
+    pub(super) fn lag(&self, member: &Member, now: Duration) -> Duration {
+        self.backlog.first().map_or(Duration::ZERO, |_| member.health.lag(now))
+    }
+
     /// Returns why a local caller has to wait for the machine, as the error for its deadline.
     pub(in crate::server) fn delay(&self, member: Option<&Member>, now: Duration) -> Option<StoreError> {
-        if !member.is_some_and(|member| self.has_verified_files(&member.replica)) {
+        let Some(member) = member.filter(|member| self.has_verified_files(&member.replica)) else {
             return Some(self.timeout_error(member));
-        }
-        (self.backlog_refusal().is_some() || self.backlog.lag(now) > MAX_LAG).then_some(StoreError::Busy)
+        };
+        (self.backlog_refusal().is_some() || self.lag(member, now) > MAX_LAG).then_some(StoreError::Busy)
     }
 
     pub(super) fn timeout_error(&self, member: Option<&Member>) -> StoreError {

@@ -5,8 +5,6 @@ use crate::raft::replica::Replica;
 use crate::server::member::Member;
 use std::time::Duration;
 
-/// The lag at which a machine with a full backlog counts as stuck rather than slow.
-const STUCK_LAG: Duration = Duration::from_secs(30);
 /// How long a failed snapshot counts. If the snapshots of all nodes fail, this limits the rate of elections.
 const FAILURE_MEMORY: Duration = Duration::from_secs(300);
 
@@ -30,17 +28,11 @@ impl Worker {
         self.snapshot_failures.record(now);
     }
 
-    fn is_broken(&self, replica: &Replica, now: Duration) -> bool {
+    pub(in crate::server) fn is_broken(&self, replica: &Replica, now: Duration) -> bool {
         self.problem(Some(replica)).is_some() || self.snapshot_failures.are_repeated(now)
     }
 
     pub(in crate::server) fn is_fit_to_lead(&self, member: &Member, now: Duration) -> bool {
         !self.is_broken(&member.replica, now) && self.delay(Some(member), now).is_none()
-    }
-
-    /// A full backlog refuses the commands of all nodes, so it counts even if most peers have one too.
-    pub(in crate::server) fn hinders_leading(&self, replica: &Replica, now: Duration) -> bool {
-        let is_clogged = self.backlog_refusal().is_some() && self.backlog.lag(now) >= STUCK_LAG;
-        is_clogged || self.is_broken(replica, now)
     }
 }

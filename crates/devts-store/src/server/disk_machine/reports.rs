@@ -4,7 +4,9 @@ use super::Worker;
 use crate::disk_machine::transfer::Transfer;
 use crate::raft::replica::Replica;
 use crate::server::context::Cx;
+use crate::server::member::Member;
 use crate::support::logging::{log_line, warn_throttled};
+use devts::__private::health::HANGS_AFTER;
 use log::Level;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,23 +15,17 @@ const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::reports";
 
 /// The interval between two log lines about a transfer.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-/// The lag at which a node warns about its machine.
-const WARN_LAG: Duration = Duration::from_secs(10);
 
 impl Worker {
-    pub(in crate::server) fn is_far_behind(&self, now: Duration) -> bool {
-        self.backlog.lag(now) >= WARN_LAG
-    }
-
-    pub(super) fn log_progress(&mut self, replica: Option<&Replica>, cx: &Cx) {
+    pub(super) fn log_progress(&mut self, member: Option<&Member>, cx: &Cx) {
         if cx.now() < self.next_progress_line {
             return;
         }
         self.next_progress_line = cx.now() + PROGRESS_INTERVAL;
-        let lag = self.backlog.lag(cx.now());
+        let lag = member.map_or(Duration::ZERO, |member| self.lag(member, cx.now()));
         if let Some(transfer) = self.transfer.upgrade() {
             log_line(cx, Level::Info, LOG_TARGET, transfer);
-        } else if lag >= WARN_LAG && self.problem(replica).is_none() {
+        } else if lag >= HANGS_AFTER && self.problem(member.map(|member| &member.replica)).is_none() {
             let text = format!(
                 "the state machine is {lag:.0?} behind the Raft log, so calls on this node fail. Look for a slow \
                  disk, or a slow command after index {}",

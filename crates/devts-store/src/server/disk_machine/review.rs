@@ -19,7 +19,7 @@ impl Worker {
         replacement: &Replacement,
         cx: &Cx,
     ) -> Result<(), Fault> {
-        self.log_progress(member.map(|member| &member.replica), cx);
+        self.log_progress(member, cx);
         let Some(member) = member else { return Ok(()) };
         self.protect_foreign_files(member, replacement)?;
         self.wake_waiters(member); // a machine without usable files does not advance

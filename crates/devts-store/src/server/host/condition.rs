@@ -13,11 +13,8 @@ use crate::server::disk_machine::Worker;
 use crate::server::member::Member;
 use crate::server::retention::Limits;
 use crate::server::usage::report_machine_usage;
+use devts::__private::health::MAX_LAG;
 use std::time::Duration;
-
-/// The lag beyond which a node holds back its own callers. Their commands would probably time out after they
-/// were committed, which turns a definite failure into `Unknown`.
-pub(in crate::server) const MAX_LAG: Duration = Duration::from_secs(3);
 
 /// Why a host does not take the command of a local caller.
 pub(in crate::server) enum Hold {
@@ -62,6 +59,9 @@ impl Host {
     }
 
     /// `makes_room` says that the command only removes data.
+    ///
+    /// Beyond [`MAX_LAG`], a command would probably time out after it was committed, which turns a definite
+    /// failure into `Unknown`.
     pub(in crate::server) fn hold(
         &self,
         member: Option<&Member>,
@@ -69,7 +69,7 @@ impl Host {
         makes_room: bool,
         now: Duration,
     ) -> Option<Hold> {
-        let lags = |member: &Member| member.applying.has_backlog() && member.judge.delay() > MAX_LAG;
+        let lags = |member: &Member| member.applying.has_backlog() && member.health.lag(now) > MAX_LAG;
         match &self.0 {
             Kind::Disk(worker) => worker.delay(member, now).map(Hold::Retry),
             Kind::Memory if member.is_some_and(lags) => Some(Hold::Retry(StoreError::Busy)),
@@ -117,10 +117,6 @@ impl Host {
         self.disk()?.oversized_command()
     }
 
-    pub(in crate::server) fn is_far_behind(&self, now: Duration) -> bool {
-        self.disk().is_some_and(|worker| worker.is_far_behind(now))
-    }
-
     /// Returns whether the machine has the state that the replica's commands continue.
     pub(in crate::server) fn has_state(&self, replica: &Replica) -> bool {
         self.disk().is_none_or(|worker| worker.has_usable_files(replica))
@@ -131,14 +127,14 @@ impl Host {
         self.disk()?.problem(replica)
     }
 
-    /// Returns whether this node may take over from a leader whose machine is stuck.
+    /// Returns whether this node may take over from a leader that is unwell.
     pub(in crate::server) fn is_fit_to_lead(&self, member: &Member, now: Duration) -> bool {
         self.disk().is_none_or(|worker| worker.is_fit_to_lead(member, now))
     }
 
-    /// Returns whether this node, as the leader, should ask a peer to take over.
-    pub(in crate::server) fn hinders_leading(&self, replica: &Replica, now: Duration) -> bool {
-        self.disk().is_some_and(|worker| worker.hinders_leading(replica, now))
+    /// Returns whether this node's machine has a problem that a leader must not have, whatever its speed.
+    pub(in crate::server) fn is_broken(&self, replica: &Replica, now: Duration) -> bool {
+        self.disk().is_some_and(|worker| worker.is_broken(replica, now))
     }
 
     /// Returns how much of the Raft log is worth keeping, compared with the size of a snapshot.

@@ -5,7 +5,7 @@ use crate::machine::digest::Digest;
 use crate::machine::fields::FieldSet;
 use crate::machine::samples::Sample;
 use crate::machine::vocabulary::Established;
-use crate::rules::health::{Measurements, Writes};
+use crate::rules::health::Measurements;
 use crate::server::Server;
 use crate::server::common::Common;
 use crate::server::context::Cx;
@@ -63,7 +63,8 @@ pub(crate) struct MachineInfo {
     period: Duration,
     /// This field and the next two are the node's [`Measurements`].
     progress: Option<u64>,
-    delay: Duration,
+    #[serde(rename = "delay")]
+    lag: Duration,
     write_time: Option<Duration>,
     /// The node's wall clock.
     wall: Duration,
@@ -82,7 +83,7 @@ pub(crate) struct MachineInfo {
 
 impl MachineInfo {
     fn measurements(&self) -> Measurements {
-        Measurements { progress: self.progress, delay: self.delay, write_time: self.write_time }
+        Measurements { progress: self.progress, lag: self.lag, write_time: self.write_time }
     }
 
     fn sample(&self) -> Option<Sample> {
@@ -108,7 +109,7 @@ impl MachineInfoRequest {
         let [command_schema, state_schema] = common.machine.fingerprints();
         let sample = common.machine.samples.get(self.index);
         let differs = self.established.is_some_and(|checksum| checksum != known.vocabulary.checksum());
-        let Measurements { progress, delay, write_time } =
+        let Measurements { progress, lag, write_time } =
             member.map(|member| member.measurements(common, cx)).unwrap_or_default();
         MachineInfo {
             command_schema,
@@ -118,7 +119,7 @@ impl MachineInfoRequest {
             tag: sample.map_or(0, |sample| sample.tag),
             period: sampling.map_or(Duration::ZERO, |sampling| sampling.needed_period),
             progress,
-            delay,
+            lag,
             write_time,
             wall: cx.wall(),
             established: differs.then(|| known.vocabulary.established().clone()),
@@ -161,8 +162,7 @@ impl Server {
         let common = &mut self.common;
         let needs_clocks = !common.machine_type.is_none() || common.jobs.has_schedules();
         let Some(member) = self.phase.member_mut() else { return };
-        let writes = member.judge.take_writes();
-        if !needs_clocks && !member.may_be_ailing(writes, cx.now()) {
+        if !needs_clocks && !member.health.needs_polls() && !member.replica.is_missing_commits() {
             return;
         }
         let index = common.machine.samples.last_index().unwrap_or_default();
@@ -192,12 +192,12 @@ impl Server {
             polled.into_iter().for_each(|disk| common.clocks.on_request_completed(disk));
             responses.iter_mut().for_each(|response| member.learn_from(response, common, cx));
             let Some(of_non_voters) = of_non_voters else {
-                return member.on_responses(index, writes, responses, common, cx);
+                return member.on_responses(index, responses, common, cx);
             };
             member.then(cx, of_non_voters, move |member, common, cx, mut later| {
                 later.iter_mut().for_each(|response| member.learn_from(response, common, cx));
                 responses.append(&mut later);
-                member.on_responses(index, writes, responses, common, cx)
+                member.on_responses(index, responses, common, cx)
             });
             Ok(())
         });
@@ -214,21 +214,36 @@ async fn poll(node: Cluster, peers: Vec<(DiskId, Life)>, request: MachineInfoReq
     join_all(peers.into_iter().map(query)).await.into_iter().flatten().collect()
 }
 
+fn measurements_of(disk: DiskId, responses: &[Response]) -> Option<Measurements> {
+    Some(responses.iter().find(|response| response.disk == disk)?.info.measurements())
+}
+
 impl Member {
+    /// Asks the peers only for their health, while that cannot wait for the periodic poll.
+    pub(in crate::server) fn poll_health(&mut self, cx: &Cx) {
+        if !self.health.begin_quick_poll(cx.now()) {
+            return;
+        }
+        let mut peers = self.peer_processes(cx);
+        peers.retain(|(disk, _)| self.is_compared_with(*disk));
+        let responses = poll(Cluster::clone(cx), peers, MachineInfoRequest::default());
+        self.then(cx, responses, |member, common, cx, responses| {
+            member.compare_health(|disk| measurements_of(disk, &responses), common, cx);
+            Ok(())
+        });
+    }
+
     /// Checks the clocks, the health and the states, once a poll is complete.
     fn on_responses(
         &mut self,
         index: u64,
-        writes: Option<Writes>,
         responses: Vec<Response>,
         common: &mut Common,
         cx: &Cx,
     ) -> Result<(), Fault> {
         common.check_clock(cx);
         common.check_majority_of_clocks(cx);
-        let measurements_of =
-            |disk| Some(responses.iter().find(|response| response.disk == disk)?.info.measurements());
-        self.compare_health(measurements_of, writes, common, cx);
+        self.compare_health(|disk| measurements_of(disk, &responses), common, cx);
         let longest_period = responses.iter().map(|response| response.info.period).max().unwrap_or_default();
         common.host.set_period_of_peers((!self.present_peers().is_empty()).then_some(longest_period));
         if let Some(local) = common.machine.samples.get(index) {

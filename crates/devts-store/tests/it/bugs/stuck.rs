@@ -10,7 +10,7 @@ use devts_store::StoreError;
 use futures_util::future::{join, select};
 use std::pin::pin;
 
-const STUCK: &str = "is stuck while its peers make progress";
+const UNWELL: &str = "while its peers make progress";
 
 fn hang_in_next_batch(instance: &Instance, host: &Machine, seconds: u64) {
     instance.before("apply", hang_once(host, seconds));
@@ -49,16 +49,15 @@ async fn assert_leaves_and_returns(
         world.sleep(15 * SECOND).await;
         for _ in 0..10 {
             let reason = instances[hung].process.can_serve().unwrap_err().to_string();
-            assert!(reason.contains(STUCK) && reason.contains(cause), "{reason}");
+            assert!(reason.contains(UNWELL) && reason.contains(cause), "{reason}");
             assert!(instances.iter().filter(|instance| instance.process.can_serve().is_ok()).count() == 2);
             world.sleep(SECOND).await;
         }
-        assert_eq!(instances[hung].gauge("devts_store_leads").await, 0);
         heal();
         world.sleep(25 * SECOND).await;
     };
     select(pin!(write), pin!(check)).await;
-    assert_eq!(logs::count(STUCK), 1);
+    assert_eq!(logs::count("This instance cannot serve"), 1);
     instances[hung].add("last").await?;
     Ok(instances[hung].process.ready()?)
 }
@@ -71,7 +70,9 @@ fn instance_with_a_hung_disk_cannot_serve_until_it_has_caught_up() {
             let hung = (leader + offset) % 3;
             let disk = hosts[hung].disk();
             disk.set_speed(Some(SYNC_BYTES / 35));
-            assert_leaves_and_returns(world, &instances, hung, "its disk", || disk.set_speed(None)).await
+            assert_leaves_and_returns(world, &instances, hung, "its disk", || disk.set_speed(None)).await?;
+            assert_eq!(instances[hung].gauge("devts_store_leads").await, 0);
+            Ok(())
         });
     }
 }

@@ -56,7 +56,7 @@ impl Instance {
         Instance::start_configured(host, voters, ledger, |node| node).await
     }
 
-    async fn start_configured(
+    pub(crate) async fn start_configured(
         host: &sim::Machine,
         voters: usize,
         ledger: Ledger,

@@ -74,6 +74,7 @@ fn backlog_of_a_slow_leader_is_bounded_until_it_hands_over() {
         world.sleep(2 * SECOND).await; // gauges are published once a second
         assert_eq!(nodes[leader].gauge("devts_store_leads").await, 0);
         nodes[leader].before("apply", || Ok(()));
+        world.sleep(15 * SECOND).await;
         assert_eq!(nodes[leader].read().await?.len(), replies.iter().flatten().count());
         Ok(())
     });

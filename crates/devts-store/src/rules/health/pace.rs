@@ -1,0 +1,86 @@
+//! `Pace`: when the commands of this node wait for replicas that are slower.
+//!
+//! A writer that looked only at its own state machine would leave slower ones ever further behind, and fail
+//! their callers. So bulk commands pause for any peer that trails this replica, and all commands pause if
+//! most replicas do, because those cannot leave the load balancer.
+//!
+//! A replica that is sick paces nobody. A pause lasts only as long as it helps, and the next one needs a
+//! further poll, so even a peer that never catches up cannot starve a writer.
+
+use super::{POLL_TTL, Peer, Poll};
+use crate::machine::callers::pacing::{BULK_TIMEOUT, Pacing, Paused};
+use devts::__private::health::{HANGS_AFTER, HARMLESS_LAG, MAX_LAG};
+use std::time::Duration;
+
+/// By how much the lag of a peer may exceed that of this replica. By the time that it does, the peer has
+/// queued several times as much work.
+pub(super) const TOLERANCE: Duration = HARMLESS_LAG.checked_div(4).unwrap();
+
+#[derive(Clone, Copy, Debug)]
+struct Pause {
+    of: Paused,
+    since: Duration,
+    round: Round,
+}
+
+/// A part of a pause, in which the peers apply what was waiting for them at its start.
+#[derive(Clone, Copy, Debug)]
+struct Round {
+    index: u64,
+    /// The longest lag of a peer at the start.
+    lag: Duration,
+}
+
+impl Pause {
+    fn has_timed_out(&self, now: Duration) -> bool {
+        let limit = match self.of {
+            Paused::Bulk => BULK_TIMEOUT / 10,
+            Paused::All => MAX_LAG,
+        };
+        now >= self.since + limit
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Pace {
+    pause: Option<Pause>,
+    /// When a poll last found that most replicas trail.
+    most_trailed_at: Option<Duration>,
+}
+
+impl Pace {
+    pub(super) fn get(&self, now: Duration) -> Pacing {
+        Pacing {
+            is_on: true,
+            paused: self.pause.filter(|pause| !pause.has_timed_out(now)).map(|pause| pause.of),
+            is_cautious: self.most_trailed_at.is_some_and(|at| now < at + POLL_TTL),
+        }
+    }
+
+    /// `applied` and `lag` are those of this replica.
+    pub(super) fn on_poll(&mut self, poll: &Poll, applied: u64, lag: Duration, now: Duration) {
+        let trailing = |Peer { measurements, is_well, .. }: &Peer| {
+            let paces = *is_well && measurements.lag < HANGS_AFTER;
+            let progress = measurements.progress.filter(|progress| *progress < applied)?;
+            (paces && measurements.lag > lag + TOLERANCE).then_some((progress, measurements.lag))
+        };
+        let (indexes, lags): (Vec<_>, Vec<_>) = poll.peers.iter().filter_map(trailing).unzip();
+        let Some((&progress, &longest_lag)) = indexes.iter().min().zip(lags.iter().max()) else {
+            self.pause = None;
+            return;
+        };
+        // The lags of equal machines differ by up to two times, as their batches begin and end.
+        let slower = lags.iter().filter(|of_peer| **of_peer > 2 * lag + TOLERANCE).count();
+        let of = if 2 * slower > poll.peers.len() + 1 { Paused::All } else { Paused::Bulk };
+        if of == Paused::All {
+            self.most_trailed_at = Some(now);
+        }
+        let round = Round { index: applied, lag: longest_lag };
+        self.pause = match self.pause {
+            None => Some(Pause { of, since: now, round }),
+            Some(pause) if pause.has_timed_out(now) => None,
+            Some(pause) if progress < pause.round.index => Some(Pause { of, ..pause }),
+            Some(pause) => (round.lag < pause.round.lag).then_some(Pause { of, round, ..pause }),
+        };
+    }
+}
