@@ -27,7 +27,7 @@ pub(super) struct Episode {
     pub(super) began: Duration,
     /// When its cause ended.
     pub(super) ended: Duration,
-    /// When its own calls were quick again, unless that took longer than [`CATCH_UP_LIMIT`].
+    /// When its calls, and those to it, were quick again, unless that took longer than [`CATCH_UP_LIMIT`].
     pub(super) caught_up: Option<Duration>,
 }
 
@@ -73,9 +73,11 @@ async fn catch_up(service: &Service, instance: usize) -> Option<Duration> {
     let deadline = service.now() + CATCH_UP_LIMIT;
     while service.now() < deadline {
         let started = service.now();
-        let operations = [Operation::Command, Operation::Request { to: instance }, Operation::Event];
-        let outcomes = join_all(operations.map(|operation| service.call(instance, operation, None))).await;
-        if outcomes == [Outcome::Served; 3] && service.now() < started + SECOND {
+        // The request of each peer waits for the backlog of that peer's events.
+        let requests = (0..service.size()).map(|via| (via, Operation::Request { to: instance }));
+        let calls = requests.chain([(instance, Operation::Command), (instance, Operation::Event)]);
+        let outcomes = join_all(calls.map(|(via, operation)| service.call(via, operation, None))).await;
+        if outcomes.iter().all(|outcome| *outcome == Outcome::Served) && service.now() < started + SECOND {
             return Some(service.now());
         }
         service.sleep_until(started + SECOND).await;
