@@ -9,6 +9,8 @@
 #[cfg(feature = "stress")]
 mod deployments;
 #[cfg(feature = "upgrades")]
+mod hangs;
+#[cfg(feature = "upgrades")]
 mod killed;
 #[cfg(feature = "stress")]
 mod leadership;
@@ -52,6 +54,8 @@ struct Rig {
 const RIGS: &[Rig] = &[
     #[cfg(feature = "stress")]
     deployments::RIG,
+    #[cfg(feature = "upgrades")]
+    hangs::RIG,
     #[cfg(feature = "upgrades")]
     killed::RIG,
     #[cfg(feature = "stress")]
