@@ -405,10 +405,11 @@ fn nodes_of_different_kinds_do_not_take_out_most_instances() {
         }
         peer.block(first, 600 * SECOND).await?;
         world.sleep(20 * SECOND).await;
+        assert_eq!(first.probes(), (false, false));
         peer.node.send(desks[1].id(), Query(600 * SECOND)).await?;
         assert!(peer.node.request(desks[1].id(), Query(Duration::ZERO)).await.unwrap_err().is_timeout());
         world.sleep(20 * SECOND).await;
-        assert_eq!([first, second].map(Instance::probes), [(false, false), (true, false)]);
+        assert_eq!([first, second].map(Instance::probes), [(true, false); 2]);
         Ok(())
     });
 }
