@@ -253,7 +253,7 @@ impl Env {
     pub(super) fn request_write(&mut self, link: LinkId) {
         if let Some(open) = self.links.get_mut(&link) {
             open.has_payload = true;
-            self.request_control_write(link);
+            open.request_write(&mut self.out);
         }
     }
 

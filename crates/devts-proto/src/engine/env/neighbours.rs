@@ -217,12 +217,16 @@ pub(crate) fn ensure_tracked(env: &mut Env, node: NodeId) {
 }
 
 /// Dials a member immediately if a call is about to be sent to it and it has no link. Failed dials are
-/// retried with backoff.
+/// retried with backoff. A full mesh keeps all its links anyway.
+#[inline]
 pub(crate) fn dial_on_demand(env: &mut Env, node: NodeId) {
-    let idle = |peer: &&mut Peer| peer.session.is_idle();
-    let Some(peer) = env.peers.get_mut(&node).filter(idle).filter(|_| !env.neighbours.mesh) else {
-        return;
-    };
+    if !env.neighbours.mesh {
+        dial_if_idle(env, node);
+    }
+}
+
+fn dial_if_idle(env: &mut Env, node: NodeId) {
+    let Some(peer) = env.peers.get_mut(&node).filter(|peer| peer.session.is_idle()) else { return };
     peer.idle_since = None;
     if peer.link.is_none() {
         peer.redial.at = peer.redial.at.min(env.now);
