@@ -59,8 +59,8 @@ impl<'a, T> Writing<'a, T> {
     /// returns this write or a later one.
     ///
     /// A member that fails in the meantime is not waited for. Nor is one that has
-    /// [stepped aside](devts::Member::ready), whose instance does not serve until it has the write. Nodes
-    /// that join later receive the write with their snapshot.
+    /// [stepped aside](devts::Member::ready), whose instance does not serve until it has the write or is cut
+    /// off. Nodes that join later receive the write with their snapshot.
     ///
     /// # Errors
     ///

@@ -201,7 +201,8 @@ impl<'a, E: Event> Emit<'a, E> {
     /// This normally takes one round trip, which concurrent calls share. A member that leaves, fails or
     /// [steps aside](crate::Member::ready) in the meantime is no longer waited for. The instance of a member
     /// that has stepped aside fails [`Process::can_serve`](crate::Process::can_serve) until that member has
-    /// handled the event. In a handler, use [`Context::emit_everywhere`](crate::Context::emit_everywhere).
+    /// handled the event, or has reported it as a [gap](crate::Node::gap) that no reachable member fills. In
+    /// a handler, use [`Context::emit_everywhere`](crate::Context::emit_everywhere).
     ///
     /// # Errors
     ///

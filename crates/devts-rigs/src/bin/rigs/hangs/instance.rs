@@ -125,7 +125,7 @@ impl Instance {
                 self.desk.send(self.desk.id(), Block).await?;
             }
             "heal" => HANGS.store(false, Relaxed),
-            "visit" => _ = self.desk.emit(Visited).everywhere().timeout(CONFIRMATION_TIMEOUT).await?,
+            "visit" => self.desk.emit(Visited).everywhere().timeout(CONFIRMATION_TIMEOUT).await?,
             "visits" => return Ok(self.desk.with(|desk, _| desk.0).await?),
             "count" => return Ok(self.tally.apply(()).await?),
             _ => return Err(Error::msg("unknown command")),

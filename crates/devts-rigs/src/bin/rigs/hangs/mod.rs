@@ -1,11 +1,12 @@
 //! `hangs [OLD_BINARY]`: one of three instances hangs in a handler and in its state machine, and recovers.
 //!
-//! The others must keep serving and committing. The instance must leave the load balancer, and return by itself
-//! with all commands. If it runs this version, it must also step aside, so that the others confirm their
-//! events without it, and have those events when it serves again. That takes a minute and a half.
+//! The others must keep serving and committing. The instance must leave the load balancer, and return by
+//! itself with all commands. If it runs this version, it must also step aside, so that the others confirm
+//! their events without it, and have those events when it serves again. That takes a minute and a half.
 //!
 //! With an old binary, two clusters run: one in which that instance is old, and one in which the others are.
-//! `.ci/upgrade` builds the binary from this same source, which may therefore use only the API of the release.
+//! `.ci/upgrade` builds the binary from this same source, which may therefore use only the API of the
+//! release.
 //!
 //! ```sh
 //! cargo run -p devts-rigs -- hangs
