@@ -32,6 +32,7 @@ impl Member {
         let observation = Observation {
             applied: common.host.applied_at(Some(&self.replica)).index,
             committed: self.replica.committed().max(self.replica.applied()),
+            served: callers.served(),
             write: self.current_write(),
             are_callers_waiting: callers.longest_wait(now) >= UNWELL_AFTER || callers.is_overloaded(now),
             has_bulk_writer: callers.bulk_sent_at().is_some_and(|at| now < at + POLL_TTL),
@@ -96,6 +97,7 @@ impl Member {
     pub(super) fn compare_health(
         &mut self,
         measurements_of: impl Fn(DiskId) -> Option<Measurements>,
+        requested: Duration,
         common: &mut Common,
         cx: &Cx,
     ) {
@@ -113,6 +115,7 @@ impl Member {
         let poll = Poll {
             peers: self.present_peers().into_iter().filter(counts).filter_map(compared).collect(),
             quorum: quorum_of(voters.len()),
+            requested,
         };
         self.health.on_poll(&poll, cx.now());
         self.review_health(common, cx);

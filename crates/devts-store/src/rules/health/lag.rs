@@ -17,6 +17,8 @@ struct Mark {
     /// The longest lag that most peers have reported since then. The peers have a lag of zero again once they
     /// are through a slow command, which must not count against a replica that needs somewhat longer.
     lag_of_peers: Option<Duration>,
+    /// Whether the latest poll has found its age noticeable, and much longer than that lag.
+    trails: bool,
 }
 
 /// The marks of the unapplied entries, in log order.
@@ -28,10 +30,8 @@ impl Lag {
         self.0.front().map_or(Duration::ZERO, |oldest| now.saturating_sub(oldest.since))
     }
 
-    /// Returns whether the lag is noticeable, and much longer than that of most peers.
-    pub(super) fn trails(&self, now: Duration) -> bool {
-        let of_peers = self.0.front().and_then(|oldest| oldest.lag_of_peers);
-        of_peers.is_some_and(|of_peers| self.get(now) > HARMLESS_LAG.max(of_peers.saturating_mul(FACTOR)))
+    pub(super) fn trails(&self) -> bool {
+        self.0.front().is_some_and(|oldest| oldest.trails)
     }
 
     pub(super) fn on_committed(&mut self, index: u64, now: Duration) {
@@ -41,20 +41,26 @@ impl Lag {
         if self.0.len() == MAX_MARKS {
             self.0 = self.0.iter().copied().step_by(2).collect();
         }
-        self.0.push_back(Mark { index, since: now, lag_of_peers: None });
+        self.0.push_back(Mark { index, since: now, lag_of_peers: None, trails: false });
     }
 
     pub(super) fn on_applied(&mut self, index: u64) {
         self.0.drain(..self.0.partition_point(|mark| mark.index <= index));
     }
 
-    pub(super) fn on_lag_of_peers(&mut self, lag: Duration, now: Duration) {
+    /// Both lags are compared at the time of the request. Equal replicas would otherwise trail each other
+    /// whenever the responses are late.
+    pub(super) fn on_lag_of_peers(&mut self, lag: Duration, requested: Duration) {
         for mark in &mut self.0 {
             // A command that was committed much later does not explain why this replica is still at the mark.
-            let is_related = now.saturating_sub(lag) <= mark.since + UNWELL_AFTER;
-            if is_related || mark.lag_of_peers.is_none() {
-                mark.lag_of_peers = mark.lag_of_peers.max(Some(lag));
-            }
+            let is_related = requested.saturating_sub(lag) <= mark.since + UNWELL_AFTER;
+            let of_peers = match mark.lag_of_peers {
+                Some(longest) if longest > lag || !is_related => longest,
+                _ => lag,
+            };
+            mark.lag_of_peers = Some(of_peers);
+            let age = requested.saturating_sub(mark.since);
+            mark.trails = age > HARMLESS_LAG.max(of_peers.saturating_mul(FACTOR));
         }
     }
 }

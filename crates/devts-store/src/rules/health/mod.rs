@@ -40,6 +40,7 @@ pub(crate) struct Measurements {
 pub(crate) struct Poll {
     pub(crate) peers: Vec<Peer>,
     pub(crate) quorum: usize,
+    pub(crate) requested: Duration,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -68,6 +69,8 @@ pub(crate) struct Observation {
     /// The index up to which the state machine has applied the Raft log.
     pub(crate) applied: u64,
     pub(crate) committed: u64,
+    /// How many commands of this node it has applied.
+    pub(crate) served: u64,
     /// For how long the write to the journal that is in progress has lasted.
     pub(crate) write: Duration,
     /// Whether the commands of this node have been waiting for long, or are refused.
@@ -121,7 +124,7 @@ impl Monitor {
 
     /// Returns whether a starting replica has yet to catch up with its peers.
     pub(crate) fn is_catching_up(&self, now: Duration) -> bool {
-        !self.observed.only_reports && self.do_most_peers_serve(now) && self.lag.trails(now)
+        !self.observed.only_reports && self.do_most_peers_serve(now) && self.lag.trails()
     }
 
     /// Returns how the commands of this node wait for slower replicas.
@@ -144,7 +147,9 @@ impl Monitor {
     }
 
     pub(crate) fn observe(&mut self, observation: Observation, now: Duration) {
-        self.observed = observation;
+        let before = std::mem::replace(&mut self.observed, observation);
+        let served = observation.served.saturating_sub(before.served);
+        self.pace.on_applied(served, observation.applied.saturating_sub(before.applied));
         self.lag.on_committed(observation.committed, now);
         self.lag.on_applied(observation.applied);
         if observation.is_starting {
@@ -164,7 +169,7 @@ impl Monitor {
             lag,
             write,
             is_disk_slow: self.disk.is_slow(write, now),
-            holds_up_callers: (is_noticed || is_out) && self.lag.trails(now),
+            holds_up_callers: (is_noticed || is_out) && self.lag.trails(),
             do_most_peers_serve: self.do_most_peers_serve(now),
         }
     }
@@ -205,7 +210,7 @@ impl Monitor {
             // Behind a thin link, the replica learns of a commit from its peers long before it has the entry.
             self.lag.on_committed(index, now);
             self.lag.on_applied(self.observed.applied);
-            self.lag.on_lag_of_peers(lag, now);
+            self.lag.on_lag_of_peers(lag, poll.requested);
         }
         self.disk.on_poll(poll);
         self.pace.on_poll(poll, self.observed.applied, self.lag(now), now);

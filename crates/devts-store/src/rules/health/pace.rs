@@ -16,6 +16,9 @@ use std::time::Duration;
 /// queued several times as much work.
 pub(super) const TOLERANCE: Duration = HARMLESS_LAG.checked_div(4).unwrap();
 
+/// About this many of the latest entries decide whether this node is a main writer.
+const RECENT_ENTRIES: u64 = 128;
+
 #[derive(Clone, Copy, Debug)]
 struct Pause {
     of: Paused,
@@ -46,6 +49,9 @@ pub(super) struct Pace {
     pause: Option<Pause>,
     /// When a poll last found that most replicas trail.
     most_trailed_at: Option<Duration>,
+    /// The numbers of this node's commands and of all entries among those that were applied lately.
+    own: u64,
+    all: u64,
 }
 
 impl Pace {
@@ -54,6 +60,15 @@ impl Pace {
             is_on: true,
             paused: self.pause.filter(|pause| !pause.has_timed_out(now)).map(|pause| pause.of),
             is_cautious: self.most_trailed_at.is_some_and(|at| now < at + POLL_TTL),
+        }
+    }
+
+    pub(super) fn on_applied(&mut self, own: u64, all: u64) {
+        self.own += own;
+        self.all += all;
+        while self.all > RECENT_ENTRIES {
+            self.own = self.own.div_ceil(2);
+            self.all /= 2;
         }
     }
 
@@ -71,7 +86,10 @@ impl Pace {
         };
         // The lags of equal machines differ by up to two times, as their batches begin and end.
         let slower = lags.iter().filter(|of_peer| **of_peer > 2 * lag + TOLERANCE).count();
-        let of = if 2 * slower > poll.peers.len() + 1 { Paused::All } else { Paused::Bulk };
+        let replicas = poll.peers.len() + 1;
+        // A node that has written less than half of its share is not the cause, and would pause in vain.
+        let is_main_writer = 2 * self.own * replicas as u64 >= self.all;
+        let of = if 2 * slower > replicas && is_main_writer { Paused::All } else { Paused::Bulk };
         if of == Paused::All {
             self.most_trailed_at = Some(now);
         }

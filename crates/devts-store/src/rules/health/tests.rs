@@ -12,6 +12,7 @@ fn poll_of(voters: [Measurements; 2]) -> Poll {
     Poll {
         peers: voters.map(|measurements| Peer { measurements, votes: true, is_well: true }).into(),
         quorum: 2,
+        requested: Duration::ZERO,
     }
 }
 
@@ -28,11 +29,15 @@ fn seconds_with(
         for (monitor, node) in monitors.iter_mut().zip(nodes) {
             let (applied, write) = node(second);
             write.into_iter().for_each(|millis| monitor.on_write(Duration::from_millis(millis), 100, now));
-            monitor.observe(Observation { applied, committed: last(second), ..Observation::default() }, now);
+            monitor.observe(
+                Observation { applied, served: applied, committed: last(second), ..Observation::default() },
+                now,
+            );
         }
         let all = monitors.each_ref().map(|monitor| monitor.measurements(now));
         for (index, monitor) in monitors.iter_mut().enumerate() {
-            monitor.on_poll(&poll_of([all[(index + 1) % 3], all[(index + 2) % 3]]), now);
+            let poll = poll_of([all[(index + 1) % 3], all[(index + 2) % 3]]);
+            monitor.on_poll(&Poll { requested: now, ..poll }, now);
             monitor.observe(monitor.observed, now);
             seconds[index].extend(holds(monitor, now).then_some(second));
         }
@@ -167,7 +172,7 @@ fn after_polls(observation: Observation, poll_at: impl Fn(u64) -> Poll, seconds:
     let mut monitor = Monitor::default();
     let state_at = |second| {
         let now = Duration::from_secs(second);
-        monitor.on_poll(&poll_at(second), now);
+        monitor.on_poll(&Poll { requested: now, ..poll_at(second) }, now);
         monitor.observe(observation, now);
         monitor.state()
     };
@@ -204,4 +209,26 @@ fn node_whose_write_hangs_does_not_count_as_serving() {
     let mut monitor = Monitor::default();
     monitor.observe(Observation { write: Duration::from_secs(10), ..Observation::default() }, Duration::ZERO);
     assert_eq!((monitor.state(), monitor.measurements(Duration::ZERO).progress), (State::Well, None));
+}
+
+#[test]
+fn late_responses_do_not_make_a_node_trail() {
+    let mut monitor = Monitor::default();
+    let observation = Observation { committed: 10, are_callers_waiting: true, ..Observation::default() };
+    monitor.observe(observation, Duration::ZERO);
+    let now = Duration::from_secs(2);
+    monitor.on_poll(&poll_of([serving(0); 2]), now);
+    monitor.observe(observation, now);
+    assert_eq!(monitor.state(), State::Well);
+}
+
+#[test]
+fn quiet_node_does_not_pause_for_the_flood_of_another() {
+    let paused = |served| {
+        let mut monitor = Monitor::default();
+        monitor.observe(Observation { applied: 100, served, ..Observation::default() }, Duration::ZERO);
+        monitor.on_poll(&poll_of([serving(2); 2]), Duration::ZERO);
+        monitor.pacing(Duration::ZERO).paused
+    };
+    assert_eq!([10, 50].map(paused), [Some(Paused::Bulk), Some(Paused::All)]);
 }

@@ -214,10 +214,6 @@ async fn poll(node: Cluster, peers: Vec<(DiskId, Life)>, request: MachineInfoReq
     join_all(peers.into_iter().map(query)).await.into_iter().flatten().collect()
 }
 
-fn measurements_of(disk: DiskId, responses: &[Response]) -> Option<Measurements> {
-    Some(responses.iter().find(|response| response.disk == disk)?.info.measurements())
-}
-
 impl Member {
     /// Asks the peers only for their health, while that cannot wait for the periodic poll.
     pub(in crate::server) fn poll_health(&mut self, cx: &Cx) {
@@ -228,9 +224,16 @@ impl Member {
         peers.retain(|(disk, _)| self.is_compared_with(*disk));
         let responses = poll(Cluster::clone(cx), peers, MachineInfoRequest::default());
         self.then(cx, responses, |member, common, cx, responses| {
-            member.compare_health(|disk| measurements_of(disk, &responses), common, cx);
+            member.on_health_of_peers(&responses, common, cx);
             Ok(())
         });
+    }
+
+    fn on_health_of_peers(&mut self, responses: &[Response], common: &mut Common, cx: &Cx) {
+        let measurements_of =
+            |disk| Some(responses.iter().find(|response| response.disk == disk)?.info.measurements());
+        let requested = responses.iter().map(|response| response.requested).min().unwrap_or(cx.now());
+        self.compare_health(measurements_of, requested, common, cx);
     }
 
     /// Checks the clocks, the health and the states, once a poll is complete.
@@ -243,7 +246,7 @@ impl Member {
     ) -> Result<(), Fault> {
         common.check_clock(cx);
         common.check_majority_of_clocks(cx);
-        self.compare_health(|disk| measurements_of(disk, &responses), common, cx);
+        self.on_health_of_peers(&responses, common, cx);
         let longest_period = responses.iter().map(|response| response.info.period).max().unwrap_or_default();
         common.host.set_period_of_peers((!self.present_peers().is_empty()).then_some(longest_period));
         if let Some(local) = common.machine.samples.get(index) {
