@@ -26,8 +26,9 @@ struct Streak {
 #[derive(Debug, Default)]
 pub(super) struct Disk {
     average: Option<Duration>,
-    /// The times of the latest writes, oldest first.
-    latest: [Duration; 8],
+    /// The times of the latest writes, oldest first. With more of them, disks that become slow together would
+    /// each look slower than the others for long enough to hand over.
+    latest: [Duration; 2],
     /// How fast the store would commit without this replica.
     of_quorum: Option<Duration>,
     streak: Option<Streak>,
