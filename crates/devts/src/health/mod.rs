@@ -38,7 +38,7 @@ const PROBATION: Duration = HANGS_AFTER;
 /// The same for a node that was only slow. Its return is not urgent, and each handover interrupts the store.
 const PROBATION_OF_SLOW: Duration = PROBATION.saturating_mul(3);
 
-// Peers that began to hang a little later must have announced that before this node decides to leave.
+// If several nodes hang at about the same time, each must announce its hang before another decides to leave.
 const _: () = assert!(HANGS_AFTER.as_secs() + 2 * HARMLESS_LAG.as_secs() < STALLS_AFTER.as_secs());
 
 /// Each state has the consequences of those before it.

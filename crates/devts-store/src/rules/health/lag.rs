@@ -14,8 +14,8 @@ struct Mark {
     index: u64,
     /// When this replica learned that they are committed.
     since: Duration,
-    /// The longest lag that most peers have reported since then. The peers have a lag of zero again once they
-    /// are through a slow command, which must not count against a replica that needs somewhat longer.
+    /// The longest lag that most peers have reported for these entries. Their lag drops to zero after a slow
+    /// command, which must not count against a replica that needs somewhat longer for it.
     lag_of_peers: Option<Duration>,
     /// Whether the latest poll has found its age noticeable, and much longer than that lag.
     trails: bool,

@@ -1,11 +1,11 @@
 //! `Pace`: when the commands of this node wait for replicas that are slower.
 //!
 //! A writer that looked only at its own state machine would leave slower ones ever further behind, and fail
-//! their callers. So bulk commands pause for any peer that trails this replica, and all commands pause if
-//! most replicas do, because those cannot leave the load balancer.
+//! their callers. So bulk commands pause for any peer that trails this replica. If most replicas trail, they
+//! cannot leave the load balancer, so a node that writes much pauses its other commands too.
 //!
-//! A replica that is sick paces nobody. A pause lasts only as long as it helps, and the next one needs a
-//! further poll, so even a peer that never catches up cannot starve a writer.
+//! Only peers that are well apply this backpressure. A pause has a time limit and ends once it stops reducing
+//! their lag, and the next one needs a further poll. So a peer that never catches up cannot starve a writer.
 
 use super::{POLL_TTL, Peer, Poll};
 use crate::machine::callers::pacing::{BULK_TIMEOUT, Pacing, Paused};

@@ -2,8 +2,8 @@
 //! complete.
 //!
 //! A node that *hangs* in this way stays a member, because its driver keeps sending heartbeats. So it reports
-//! that it is not ready, and announces that it is unavailable. If most peers of its kind serve, it goes on to
-//! be behind, which takes its instance out of the load balancer, and to fail, which makes it step [`aside`].
+//! that it is not ready, and announces that it is unavailable. If most peers of its kind serve, its instance
+//! then leaves the load balancer (`Behind`), and finally the node steps [`aside`] (`Failed`).
 
 mod aside;
 mod symptoms;
