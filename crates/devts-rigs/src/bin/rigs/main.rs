@@ -10,6 +10,8 @@
 mod deployments;
 #[cfg(feature = "upgrades")]
 mod hangs;
+#[cfg(any(feature = "stress", feature = "upgrades"))]
+mod input;
 #[cfg(feature = "upgrades")]
 mod killed;
 #[cfg(feature = "stress")]

@@ -75,13 +75,7 @@ impl<R: Release> Instance<R> {
     }
 
     async fn execute_commands(&self) {
-        let (sender, commands) = async_channel::bounded(1);
-        std::thread::spawn(move || {
-            std::io::stdin()
-                .lines()
-                .map_while(|line| line.ok())
-                .try_for_each(|line| sender.send_blocking(line))
-        });
+        let commands = crate::input::lines();
         while let Ok(command) = commands.recv().await {
             let result = match command.as_str() {
                 "probe" => self.process.can_serve().map(|()| String::new()).map_err(Error::from),

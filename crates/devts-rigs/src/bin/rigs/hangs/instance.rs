@@ -105,9 +105,7 @@ pub(super) fn main() -> Result {
 
 impl Instance {
     async fn execute_commands(&self) {
-        let (sender, commands) = async_channel::bounded(1);
-        let lines = || std::io::stdin().lines().map_while(|line| line.ok());
-        std::thread::spawn(move || lines().try_for_each(|line| sender.send_blocking(line)));
+        let commands = crate::input::lines();
         while let Ok(command) = commands.recv().await {
             match self.execute(&command).await {
                 Ok(number) => say(format_args!("ok {number}")),

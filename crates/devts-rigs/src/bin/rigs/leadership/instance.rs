@@ -40,10 +40,7 @@ pub(crate) fn wall_clock() -> Duration {
 }
 
 pub(crate) async fn run(runtime: Arc<dyn Runtime>) -> Result {
-    let (sender, commands) = async_channel::bounded(1);
-    std::thread::spawn(move || {
-        std::io::stdin().lines().map_while(|line| line.ok()).try_for_each(|line| sender.send_blocking(line))
-    });
+    let commands = crate::input::lines();
     let process = Process::from_env()?.with_runtime(runtime.clone());
     let mut node = process.join(Store::on(process.disk("store")?).machine::<Counter>());
     if let Some((advertised, bound)) = variable("DEVTS_ADVERTISE")?.zip(variable("DEVTS_BIND")?) {

@@ -120,13 +120,7 @@ impl Service {
     }
 
     async fn execute_commands(&self) {
-        let (sender, commands) = async_channel::bounded(1);
-        std::thread::spawn(move || {
-            std::io::stdin()
-                .lines()
-                .map_while(|line| line.ok())
-                .try_for_each(|line| sender.send_blocking(line))
-        });
+        let commands = crate::input::lines();
         while let Ok(command) = commands.recv().await {
             match self.execute(&command).await {
                 Ok(response) => say(format_args!("ok {response}")),
