@@ -14,6 +14,7 @@ use super::ttl::estimates::RemainingTtlsRequest;
 use super::ttl::expiry::deadline_source;
 use super::ttl::timestamps::{DeviatingTtls, DeviatingTtlsRequest};
 use crate::limits::WriteError;
+use devts::__private::health::confirm;
 use devts::handlers::Deferred;
 use devts::toolkit::log_line;
 use devts::{Context, Node};
@@ -75,8 +76,10 @@ impl Node for Kv {
     }
 
     #[on]
-    fn confirm_write(&mut self, ConfirmWrite { key, version }: ConfirmWrite) -> bool {
-        self.map.has_applied(&key, version)
+    fn confirm_write(&mut self, write: ConfirmWrite, cx: &mut Context<Self>) -> Deferred<bool> {
+        let (reply, deferred) = cx.defer();
+        confirm(reply, self.map.has_applied(&write.key, write.version));
+        deferred
     }
 
     #[on]

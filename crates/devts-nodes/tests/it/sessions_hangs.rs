@@ -119,6 +119,31 @@ fn logins_and_logouts_do_not_wait_for_a_disk_that_hangs_or_is_slow() {
 }
 
 #[test]
+fn write_that_changes_nothing_does_not_wait_for_a_slow_disk() {
+    with_instances(1, 3, async |world, instances| {
+        let [first, _, sick] = instances else { unreachable!() };
+        first.kv.put("gone", "").await?;
+        first.kv.delete("gone").everywhere().await?;
+        sick.hang_disk(world, 8 * SECOND).await;
+        let repeated = async { first.kv.delete("gone").everywhere().await };
+        within(world, SECOND / 2, repeated).await.expect("it does not wait")?;
+        Ok(())
+    });
+}
+
+#[test]
+fn instance_that_has_stepped_aside_refuses_logins() {
+    with_instances(1, 3, async |world, instances| {
+        let sick = &instances[2];
+        sick.hang_disk(world, 120 * SECOND).await;
+        world.sleep(20 * SECOND).await;
+        let error = within(world, SECOND, sick.log_in()).await.expect("it does not wait").unwrap_err();
+        assert!(error.to_string().contains("has stepped aside"), "{error}");
+        Ok(())
+    });
+}
+
+#[test]
 fn instance_that_has_stepped_aside_loads_no_session_until_it_has_the_logouts_of_a_failed_peer() {
     with_instances(1, 3, async |world, instances| {
         let [first, second, sick] = instances else { unreachable!() };

@@ -101,11 +101,15 @@ impl Replier {
         }
     }
 
-    /// Like [`Replier::answer`], but a reply to a peer does not wait until this node's events are durable.
-    pub(crate) fn answer_urgently(mut self, reply: &dyn AnyValue) {
+    /// Sends a reply that reveals only which events have been handled.
+    ///
+    /// It waits until the events that those handlers have emitted are durable, and for no others. A slow disk
+    /// would otherwise delay the confirmations of all emitters.
+    pub(crate) fn confirm(mut self, reply: &dyn AnyValue) {
+        let is_urgent = self.core.log.as_ref().is_some_and(|log| log.are_reactions_durable());
         let mut body = Vec::new();
         let value = ValueToSend::Unencoded(self.codec, reply);
-        match self.request() {
+        match self.request().filter(|_| is_urgent) {
             Some((to, request)) if encode::append(&mut body, [], &value, usize::MAX / 2).is_ok() => {
                 self.to = None;
                 self.core.command(Command::UrgentReply { to, request, body });
@@ -273,6 +277,13 @@ impl<R: Serialize> Reply<R> {
         if let Some(replier) = self.replier {
             self.scope.enter(|| replier.refuse(Outcome::Remote, &error.into().line()));
         }
+    }
+}
+
+/// Replies whether this node has applied a write, without waiting for unrelated writes to its disk.
+pub fn confirm(reply: Reply<bool>, has_applied: bool) {
+    if let Some(replier) = reply.replier {
+        reply.scope.enter(|| replier.confirm(&has_applied));
     }
 }
 

@@ -40,19 +40,9 @@ impl Dispatch {
         // A query of this node itself is queued behind its events, so it never has to be held.
         if origin.is_none() || self.event_set.last(requester) >= query.last {
             let report = self.applied_report(requester, query);
-            self.confirm(replier, Some(report));
+            replier.confirm(&Some(report));
         } else {
             self.hold_query(requester, query, replier);
-        }
-    }
-
-    /// The response reveals only that handlers have run, so it waits for the events that they have emitted
-    /// and for no others. A slow disk would otherwise delay the confirmations of all emitters.
-    fn confirm(&self, replier: Replier, report: Option<AppliedReport>) {
-        if self.core.log.as_ref().is_some_and(|log| log.are_reactions_durable()) {
-            replier.answer_urgently(&report);
-        } else {
-            replier.answer(&report);
         }
     }
 
@@ -84,7 +74,7 @@ impl Dispatch {
                 && let Some((query, replier)) = queries.pop_front()
             {
                 let report = (query.last <= position).then(|| self.applied_report(*origin, query));
-                self.confirm(replier, report);
+                replier.confirm(&report);
             }
             !queries.is_empty()
         });
