@@ -109,7 +109,7 @@ impl fmt::Display for StoreError {
             StoreError::NoMajority => {
                 "the store has no quorum, or this replica is not keeping up with it, so nothing has happened. \
                  More than half of its voters must be running and connected, and all expected nodes for the \
-                 first start. The nodes' logs name a stuck replica, and the missing ones: start them again"
+                 first start. The nodes' logs name a failed replica, and the missing ones: start them again"
             }
             StoreError::Unknown => {
                 "the response was lost, so the write may have been applied or may still be: retry a `put` \

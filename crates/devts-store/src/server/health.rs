@@ -151,7 +151,7 @@ impl Member {
             Some("a write to the store's disk does not return")
         } else {
             let lags = self.is_machine_behind(common) && self.health.lag(now) >= HANGS_AFTER;
-            lags.then_some("the store's state machine is far behind its Raft log")
+            lags.then_some("the store's state machine hangs, or has a long backlog")
         }
     }
 

@@ -155,7 +155,7 @@ impl Member {
     pub(super) fn may_succeed(&self, term: u64, common: &Common, now: Duration) -> bool {
         let replica = &self.replica;
         let can_lead = self.health.state() < State::Behind
-            && common.host.is_fit_to_lead(self, now)
+            && common.host.can_take_over(self, now)
             && !self.is_journal_full();
         let is_eligible = replica.term() == term && replica.is_current() && replica.is_voter(self.known.me);
         can_lead && is_eligible && !replica.is_leader() && self.may_campaign()

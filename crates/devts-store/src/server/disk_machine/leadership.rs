@@ -32,7 +32,7 @@ impl Worker {
         self.problem(Some(replica)).is_some() || self.snapshot_failures.are_repeated(now)
     }
 
-    pub(in crate::server) fn is_fit_to_lead(&self, member: &Member, now: Duration) -> bool {
+    pub(in crate::server) fn can_take_over(&self, member: &Member, now: Duration) -> bool {
         !self.is_broken(&member.replica, now) && self.delay(Some(member), now).is_none()
     }
 }

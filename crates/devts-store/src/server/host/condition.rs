@@ -128,8 +128,8 @@ impl Host {
     }
 
     /// Returns whether this node may take over from a leader that is unwell.
-    pub(in crate::server) fn is_fit_to_lead(&self, member: &Member, now: Duration) -> bool {
-        self.disk().is_none_or(|worker| worker.is_fit_to_lead(member, now))
+    pub(in crate::server) fn can_take_over(&self, member: &Member, now: Duration) -> bool {
+        self.disk().is_none_or(|worker| worker.can_take_over(member, now))
     }
 
     /// Returns whether this node's machine has a problem that a leader must not have, whatever its speed.
