@@ -2,13 +2,14 @@
 
 use crate::disk_machine::ledger::COSTLY;
 use crate::disk_machine::{Instance, add_costly, hang_once, power_cycle, set_sync_time};
+use crate::from_seeds::from_seeds;
 use crate::hosts::{SECOND, with_hosts};
 use crate::load::{Outcome, offer};
 use crate::logs;
 use crate::slow_nodes::{balance, start, votes};
 use devts::sim::World;
 use devts_store::StoreError;
-use futures_util::future::{join, join_all, join3};
+use futures_util::future::{join, join_all, join3, join4};
 use std::time::Duration;
 
 const LONG_TIMEOUT: Duration = Duration::from_secs(600);
@@ -69,6 +70,49 @@ fn voter_that_hangs_delays_a_batch_briefly_and_other_commands_not_at_all() {
         let (count, users) = join(batch(world, &nodes[leader], 4, 15), users).await;
         assert!(users.slowest_from(0) < SECOND / 4, "{:?}", users.slowest_from(0));
         assert!(count > 700, "{count} of 1450");
+        Ok(())
+    });
+}
+
+/// The batch leaves its engine no spare time, so it catches up only if the batch waits.
+#[test]
+#[ignore = "slow"]
+fn replica_that_stalls_during_a_batch_returns_before_the_batch_ends() {
+    from_seeds("cargo test -p devts-store --test it replica_that_stalls_during_a_batch", |seed| {
+        with_hosts(seed, async |world, hosts| {
+            let draw = |choices: &[u32]| choices[world.random() as usize % choices.len()];
+            let (millis, stall, at_once) = (draw(&[40, 40, 50, 60]), draw(&[10, 15, 20]), draw(&[4, 16, 64]));
+            let plan = format!("{millis} ms, a stall of {stall} s, {at_once} at a time");
+            let (nodes, _) = start(world, &hosts[..3]).await?;
+            (0..3).for_each(|index| nodes[index].set_cost(&hosts[index], [40, 40, millis][index] / 2));
+            let stalls = async {
+                world.sleep(5 * SECOND).await;
+                nodes[2].before("apply", hang_once(&hosts[2], stall.into()));
+                world.sleep(SECOND).await;
+                nodes[2].set_cost(&hosts[2], millis / 2);
+            };
+            let users = offer(world, &[(2, 150)], async |number| add_costly(&nodes[number % 2].store).await);
+            let batch = batch(world, &nodes[0], at_once as usize, 150);
+            let (count, users, probes, ()) = join4(batch, users, probes(world, &nodes[2], 150), stalls).await;
+            assert_eq!(users.count(Outcome::Served), users.0.len(), "{plan}");
+            assert!(probes[120..].iter().all(|has_passed| *has_passed), "{plan}: {probes:?}");
+            assert!(10 * count >= 6 * (150_000 / millis - 300), "{plan}: {count}");
+            Ok(())
+        });
+    });
+}
+
+/// It manages a tenth of the users' commands.
+#[test]
+#[ignore = "slow"]
+fn sick_engine_does_not_hold_back_a_batch() {
+    with_hosts(7, async |world, hosts| {
+        let (nodes, _) = start(world, &hosts[..3]).await?;
+        (0..3).for_each(|index| nodes[index].set_cost(&hosts[index], [10, 10, 1000][index]));
+        let users = offer(world, &[(5, 60)], async |number| add_costly(&nodes[number % 2].store).await);
+        let (count, users) = join(batch(world, &nodes[0], 16, 60), users).await;
+        assert_eq!(users.count(Outcome::Served), users.0.len());
+        assert!(count > 2000, "{count} of 2700");
         Ok(())
     });
 }

@@ -21,37 +21,56 @@ struct Mark {
     trails: bool,
 }
 
-/// The marks of the unapplied entries, in log order.
 #[derive(Debug, Default)]
-pub(super) struct Lag(VecDeque<Mark>);
+pub(super) struct Lag {
+    /// Those of the unapplied entries, in log order.
+    marks: VecDeque<Mark>,
+    progressed_at: Duration,
+    /// If the latest progress was quick, the time by which the next one is due.
+    quick_until: Duration,
+}
 
 impl Lag {
     pub(super) fn get(&self, now: Duration) -> Duration {
-        self.0.front().map_or(Duration::ZERO, |oldest| now.saturating_sub(oldest.since))
+        self.marks.front().map_or(Duration::ZERO, |oldest| now.saturating_sub(oldest.since))
     }
 
     pub(super) fn trails(&self) -> bool {
-        self.0.front().is_some_and(|oldest| oldest.trails)
+        self.marks.front().is_some_and(|oldest| oldest.trails)
+    }
+
+    /// Returns whether the machine applies entries at no less than a fraction of the speed at which they were
+    /// committed. It is not sick then, whatever has caused its lag.
+    pub(super) fn is_machine_quick(&self, now: Duration) -> bool {
+        now < self.quick_until
     }
 
     pub(super) fn on_committed(&mut self, index: u64, now: Duration) {
-        if self.0.back().is_some_and(|last| index <= last.index) {
+        if self.marks.back().is_some_and(|last| index <= last.index) {
             return;
         }
-        if self.0.len() == MAX_MARKS {
-            self.0 = self.0.iter().copied().step_by(2).collect();
+        if self.marks.len() == MAX_MARKS {
+            self.marks = self.marks.iter().copied().step_by(2).collect();
         }
-        self.0.push_back(Mark { index, since: now, lag_of_peers: None, trails: false });
+        self.marks.push_back(Mark { index, since: now, lag_of_peers: None, trails: false });
     }
 
-    pub(super) fn on_applied(&mut self, index: u64) {
-        self.0.drain(..self.0.partition_point(|mark| mark.index <= index));
+    pub(super) fn on_applied(&mut self, index: u64, now: Duration) {
+        let applied = self.marks.partition_point(|mark| mark.index <= index);
+        let Some(oldest) = self.marks.drain(..applied).next() else { return };
+        let lag = self.get(now);
+        let committed_within = now.saturating_sub(oldest.since + lag);
+        let applied_within = now.saturating_sub(oldest.since.max(self.progressed_at));
+        self.progressed_at = now;
+        // The next batch of a disk machine may be its whole backlog.
+        let allowance = FACTOR * lag.max(HARMLESS_LAG);
+        self.quick_until = if applied_within <= FACTOR * committed_within { now + allowance } else { now };
     }
 
     /// Both lags are compared at the time of the request. Equal replicas would otherwise trail each other
     /// whenever the responses are late.
     pub(super) fn on_lag_of_peers(&mut self, lag: Duration, requested: Duration) {
-        for mark in &mut self.0 {
+        for mark in &mut self.marks {
             // A command that was committed much later does not explain why this replica is still at the mark.
             let is_related = requested.saturating_sub(lag) <= mark.since + UNWELL_AFTER;
             let of_peers = match mark.lag_of_peers {

@@ -16,7 +16,7 @@ use crate::machine::callers::pacing::Pacing;
 use devts::__private::health::{HANGS_AFTER, HARMLESS_LAG, Health, State, Symptoms, UNWELL_AFTER};
 use disk::Disk;
 use lag::Lag;
-use pace::{Pace, TOLERANCE};
+use pace::{Pace, TOLERANCE, pause_to_request};
 use std::time::Duration;
 
 /// How many times slower than its peers a replica must be.
@@ -33,6 +33,8 @@ pub(crate) struct Measurements {
     pub(crate) lag: Duration,
     /// How long a write to its journal takes without noise, if the replica is well.
     pub(crate) write_time: Option<Duration>,
+    /// For how long bulk writers should pause, so that it can catch up although it is behind.
+    pub(crate) requested_pause: Duration,
 }
 
 /// The outcome of one poll of the peers.
@@ -139,7 +141,14 @@ impl Monitor {
             progress: serves.then_some(self.observed.applied),
             lag: self.lag(now),
             write_time: self.disk.write_time().filter(|_| self.state() == State::Well),
+            requested_pause: self.requested_pause(now),
         }
+    }
+
+    fn requested_pause(&self, now: Duration) -> Duration {
+        let is_recovering =
+            self.state() == State::Behind && !self.is_slow() && self.lag.is_machine_quick(now);
+        if is_recovering { pause_to_request(self.is_on_probation(), now) } else { Duration::ZERO }
     }
 
     pub(crate) fn on_write(&mut self, time: Duration, bytes: usize, now: Duration) {
@@ -151,7 +160,7 @@ impl Monitor {
         let served = observation.served.saturating_sub(before.served);
         self.pace.on_applied(served, observation.applied.saturating_sub(before.applied));
         self.lag.on_committed(observation.committed, now);
-        self.lag.on_applied(observation.applied);
+        self.lag.on_applied(observation.applied, now);
         if observation.is_starting {
             self.health.forgive();
         }
@@ -209,7 +218,7 @@ impl Monitor {
             self.peers_served_at = Some(now);
             // Behind a thin link, the replica learns of a commit from its peers long before it has the entry.
             self.lag.on_committed(index, now);
-            self.lag.on_applied(self.observed.applied);
+            self.lag.on_applied(self.observed.applied, now);
             self.lag.on_lag_of_peers(lag, poll.requested);
         }
         self.disk.on_poll(poll);

@@ -6,6 +6,9 @@
 //!
 //! Only peers that are well apply this backpressure. A pause has a time limit and ends once it stops reducing
 //! their lag, and the next one needs a further poll. So a peer that never catches up cannot starve a writer.
+//!
+//! A batch at full speed leaves a replica no time to make up for a stall. So one that is behind, but whose
+//! machine is quick again, [requests](pause_to_request) pauses of bulk commands itself.
 
 use super::{POLL_TTL, Peer, Poll};
 use crate::machine::callers::pacing::{BULK_TIMEOUT, Pacing, Paused};
@@ -18,6 +21,16 @@ pub(super) const TOLERANCE: Duration = HARMLESS_LAG.checked_div(4).unwrap();
 
 /// About this many of the latest entries decide whether this node is a main writer.
 const RECENT_ENTRIES: u64 = 128;
+
+/// Returns the pause that a recovering replica requests.
+///
+/// It leaves the writers a quarter of the time, in case it never catches up. The replica chooses that time,
+/// because writers that took turns would keep it busy. Once it has caught up, the pauses are short anyway.
+pub(super) fn pause_to_request(has_caught_up: bool, now: Duration) -> Duration {
+    let cycle = MAX_LAG + HARMLESS_LAG;
+    let elapsed = if has_caught_up { 0 } else { now.as_millis() % cycle.as_millis() };
+    MAX_LAG.saturating_sub(Duration::from_millis(elapsed as u64))
+}
 
 #[derive(Clone, Copy, Debug)]
 struct Pause {
@@ -47,6 +60,8 @@ impl Pause {
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     pause: Option<Pause>,
+    /// The end of the pause that peers have requested.
+    requested_until: Duration,
     /// When a poll last found that most replicas trail.
     most_trailed_at: Option<Duration>,
     /// The numbers of this node's commands and of all entries among those that were applied lately.
@@ -56,9 +71,10 @@ pub(super) struct Pace {
 
 impl Pace {
     pub(super) fn get(&self, now: Duration) -> Pacing {
+        let requested = (now < self.requested_until).then_some(Paused::Bulk);
         Pacing {
             is_on: true,
-            paused: self.pause.filter(|pause| !pause.has_timed_out(now)).map(|pause| pause.of),
+            paused: self.pause.filter(|pause| !pause.has_timed_out(now)).map(|pause| pause.of).or(requested),
             is_cautious: self.most_trailed_at.is_some_and(|at| now < at + POLL_TTL),
         }
     }
@@ -74,6 +90,15 @@ impl Pace {
 
     /// `applied` and `lag` are those of this replica.
     pub(super) fn on_poll(&mut self, poll: &Poll, applied: u64, lag: Duration, now: Duration) {
+        let lagging =
+            poll.peers.iter().map(|peer| peer.measurements).filter(|peer| peer.lag > lag + TOLERANCE);
+        let requested = lagging.map(|peer| peer.requested_pause).max().unwrap_or_default();
+        self.requested_until = now + requested.min(MAX_LAG);
+        self.review_pause(poll, applied, lag, now);
+    }
+
+    /// Starts, continues or ends the pause for the peers that are well.
+    fn review_pause(&mut self, poll: &Poll, applied: u64, lag: Duration, now: Duration) {
         let trailing = |Peer { measurements, is_well, .. }: &Peer| {
             let paces = *is_well && measurements.lag < HANGS_AFTER;
             let progress = measurements.progress.filter(|progress| *progress < applied)?;

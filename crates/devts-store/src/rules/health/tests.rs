@@ -131,6 +131,18 @@ fn writer_pauses_for_a_peer_that_trails_until_that_one_is_out() {
 }
 
 #[test]
+fn writer_pauses_three_seconds_in_four_for_a_peer_that_is_behind_unless_that_one_is_sick() {
+    let paused = |entries_per_second: u64| {
+        let resumes = |second: u64| keeps_up(second.min(9)) + entries_per_second * second.saturating_sub(25);
+        let is_paused = |monitor: &Monitor, now| monitor.pacing(now).paused.is_some();
+        let [seconds, ..] = under_load(is_paused, [&keeps_up, &keeps_up, &resumes]);
+        Vec::from_iter(seconds.into_iter().filter(|second| (40..48).contains(second)))
+    };
+    assert_eq!([10, 5].map(paused), [[40, 41, 42, 44, 45, 46]; 2]);
+    assert_eq!([2, 0].map(paused), [[0; 0]; 2]);
+}
+
+#[test]
 fn pauses_for_most_peers_have_gaps_and_end_once_those_hang() {
     let is_paused = |monitor: &Monitor, now| monitor.pacing(now).paused == Some(Paused::All);
     let stalls = stalls_during(10..100);
@@ -180,7 +192,7 @@ fn after_polls(observation: Observation, poll_at: impl Fn(u64) -> Poll, seconds:
 }
 
 fn serving(lag_seconds: u64) -> Measurements {
-    Measurements { progress: Some(10), lag: Duration::from_secs(lag_seconds), write_time: None }
+    Measurements { progress: Some(10), lag: Duration::from_secs(lag_seconds), ..Measurements::default() }
 }
 
 #[test]

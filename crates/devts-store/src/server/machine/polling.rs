@@ -61,11 +61,13 @@ pub(crate) struct MachineInfo {
     tag: u32,
     /// The period of the samples that the node needs.
     period: Duration,
-    /// This field and the next two are the node's [`Measurements`].
+    /// This field and the next three are the node's [`Measurements`].
     progress: Option<u64>,
     #[serde(rename = "delay")]
     lag: Duration,
     write_time: Option<Duration>,
+    #[serde(skip_serializing_if = "Duration::is_zero")]
+    requested_pause: Duration,
     /// The node's wall clock.
     wall: Duration,
     /// Whether the node can decode all due commands of the request.
@@ -83,7 +85,8 @@ pub(crate) struct MachineInfo {
 
 impl MachineInfo {
     fn measurements(&self) -> Measurements {
-        Measurements { progress: self.progress, lag: self.lag, write_time: self.write_time }
+        let MachineInfo { progress, lag, write_time, requested_pause, .. } = *self;
+        Measurements { progress, lag, write_time, requested_pause }
     }
 
     fn sample(&self) -> Option<Sample> {
@@ -109,7 +112,7 @@ impl MachineInfoRequest {
         let [command_schema, state_schema] = common.machine.fingerprints();
         let sample = common.machine.samples.get(self.index);
         let differs = self.established.is_some_and(|checksum| checksum != known.vocabulary.checksum());
-        let Measurements { progress, lag, write_time } =
+        let Measurements { progress, lag, write_time, requested_pause } =
             member.map(|member| member.measurements(common, cx)).unwrap_or_default();
         MachineInfo {
             command_schema,
@@ -121,6 +124,7 @@ impl MachineInfoRequest {
             progress,
             lag,
             write_time,
+            requested_pause,
             wall: cx.wall(),
             established: differs.then(|| known.vocabulary.established().clone()),
             expected_back: known.upgrade.expected_back(cx.now()).collect(),
