@@ -3,6 +3,7 @@
 use super::{Driver, Stopping};
 use crate::members::announcement::{Announcement, Availability};
 use crate::members::info::Published;
+use crate::queues::batch::Buffer;
 use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::Gate;
@@ -58,10 +59,34 @@ impl Driver {
         self.core.log.as_ref().is_none_or(|log| log.is_durable(last))
     }
 
-    fn pass_on(&mut self, now: Instant) {
+    /// Passes on the first events of a batch whose later ones still wait for the disk.
+    ///
+    /// Their callers have been told that they are emitted, and a node that catches up waits for them. So a
+    /// write that hangs must not hold them back. It copies the batch, and therefore runs only periodically.
+    pub(super) fn pass_on_durable_events(&mut self, now: Instant) {
+        let (Some(last), Some(log)) = (self.unsynced, &self.core.log) else { return };
+        let taken: u64 = self.taken.iter().map(Buffer::count).sum();
+        let mut durable = taken.saturating_sub(last.saturating_sub(log.last_durable()));
+        self.pass_on_types();
+        for buffer in self.taken.iter_mut().filter(|buffer| !buffer.bytes.is_empty()) {
+            if durable == 0 {
+                break;
+            }
+            let mut front = buffer.take_front(durable);
+            durable -= front.count();
+            self.engine.emit(now, &front.marks, &mut front.bytes);
+            self.core.driver.wake();
+        }
+    }
+
+    fn pass_on_types(&mut self) {
         if !self.queue.types.is_empty() {
             self.engine.add_types(std::mem::take(&mut self.queue.types));
         }
+    }
+
+    fn pass_on(&mut self, now: Instant) {
+        self.pass_on_types();
         for buffer in self.taken.iter_mut().filter(|buffer| !buffer.bytes.is_empty()) {
             let capacity = buffer.bytes.capacity();
             self.engine.emit(now, &buffer.marks, &mut buffer.bytes);

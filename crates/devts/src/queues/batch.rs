@@ -2,7 +2,7 @@
 //! which are size-limited groups of consecutive events.
 
 use devts_codec::encode::{self, Encode, EncodeError};
-use devts_proto::claim::{EVENT_HEADER, RunMark};
+use devts_proto::claim::{EVENT_HEADER, RunMark, event_at};
 use devts_proto::config::MAX_RUN;
 
 /// The capacity of a buffer. When the events are added to the event history, a full buffer is moved there,
@@ -45,6 +45,28 @@ impl Buffer {
         if self.bytes.capacity() == 0 {
             self.bytes.reserve_exact(capacity.min(KEPT_CAPACITY));
         }
+    }
+
+    /// Returns the number of events.
+    pub(crate) fn count(&self) -> u64 {
+        self.marks.iter().map(|run| u64::from(run.count)).sum()
+    }
+
+    /// Removes up to `count` events from the front, and returns them.
+    pub(crate) fn take_front(&mut self, mut count: u64) -> Buffer {
+        let Buffer { bytes, .. } = std::mem::take(self);
+        let mut front = Buffer::default();
+        let mut unread = &bytes[..];
+        while let Some((len, _)) = event_at(unread) {
+            let (event, later) = unread.split_at(EVENT_HEADER + len);
+            let part = if count > 0 { &mut front } else { &mut *self };
+            let start = part.bytes.len();
+            part.bytes.extend_from_slice(event);
+            part.mark(start);
+            count = count.saturating_sub(1);
+            unread = later;
+        }
+        front
     }
 
     /// Adds the event at offset `start` to the last run, or starts a new run if that one is full.
@@ -164,6 +186,22 @@ mod tests {
         let counts: Vec<usize> = runs(&taken[0]).iter().map(Vec::len).collect();
         assert_eq!(counts, [3, 1, 1, 1]);
         const { assert!(3 * (20_000 + 10) <= MAX_RUN) };
+    }
+
+    #[test]
+    fn both_parts_of_a_split_buffer_have_valid_runs() {
+        let mut batch = Batch::default();
+        let mut taken = Vec::new();
+        for number in 0..6 {
+            batch.push(number, &"x".repeat(20_000), 1 << 20).unwrap();
+        }
+        batch.swap(&mut taken);
+        let types = |buffer: &Buffer| -> Vec<Vec<u16>> {
+            runs(buffer).iter().map(|run| run.iter().map(|(ty, _)| *ty).collect()).collect()
+        };
+        assert_eq!(types(&taken[0].take_front(2)), [[0, 1]]);
+        assert_eq!(types(&taken[0]), [vec![2, 3, 4], vec![5]]);
+        assert_eq!((taken[0].take_front(9).count(), taken[0].count()), (4, 0));
     }
 
     #[test]

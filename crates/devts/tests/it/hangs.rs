@@ -1,7 +1,7 @@
 //! Tests what the probes and the peers make of a node whose handler or disk hangs, or whose disk is slow or
 //! full. Runs in virtual time.
 
-use devts::sim::{Machine, World};
+use devts::sim::{Machine, Shared, World};
 use devts::{Builder, Context, Event, Node, NodeHandle, Process, Result};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -291,6 +291,33 @@ fn node_returns_although_the_disk_of_a_peer_has_begun_to_hang() {
         world.sleep(30 * SECOND).await;
         assert_eq!(first.probes(), (true, true));
         assert!(peer.counts_on(first) && !peer.counts_on(second));
+        Ok(())
+    });
+}
+
+/// The journal and the driver form their batches independently, so these differ in some of the rounds.
+#[test]
+fn events_that_were_emitted_before_a_disk_hangs_reach_the_peers() {
+    with_instances(Some("rooms"), async |world, instances| {
+        let [peer, _, sick] = instances else { unreachable!() };
+        let emitted = Shared::<u32>::default();
+        for _ in 0..8 {
+            let (node, emitted) = (sick.node.clone(), emitted.clone());
+            world.spawn(async move {
+                while node.emit(Opened).await.is_ok() {
+                    emitted.with(|count| *count += 1);
+                }
+            });
+        }
+        for round in 0..20 {
+            sick.host.disk().set_speed(Some(100 * FSYNC_BYTES));
+            world.sleep(SECOND / 10).await;
+            sick.host.disk().set_speed(Some(FSYNC_BYTES / 4));
+            world.sleep(3 * SECOND).await;
+            assert_eq!(peer.node.with(|rooms, _| rooms.0).await?, emitted.get(), "round {round}");
+            sick.host.disk().set_speed(Some(100 * FSYNC_BYTES));
+            world.sleep(3 * SECOND / 2).await;
+        }
         Ok(())
     });
 }
