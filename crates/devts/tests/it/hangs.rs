@@ -2,7 +2,7 @@
 //! full. Runs in virtual time.
 
 use devts::sim::{Machine, Shared, World};
-use devts::{Builder, Context, Event, Node, NodeHandle, Process, Result};
+use devts::{Builder, Config, Context, Event, Node, NodeHandle, Process, Result};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -18,6 +18,11 @@ struct Query(Duration);
 #[derive(Serialize, Deserialize, Event)]
 #[event("rooms.opened")]
 struct Opened;
+
+/// Fills the event history.
+#[derive(Serialize, Deserialize, Event)]
+#[event("rooms.described")]
+struct Described(String);
 
 /// Its handler emits [`Opened`].
 #[derive(Serialize, Deserialize, Event)]
@@ -38,6 +43,9 @@ impl Node for Rooms {
     fn opened(&mut self, _: Opened) {
         self.0 += 1;
     }
+
+    #[on]
+    fn described(&mut self, _: Described) {}
 
     #[on]
     fn knocked(&mut self, _: Knocked, cx: &mut Context<Self>) {
@@ -255,6 +263,35 @@ fn node_whose_handler_hangs_loses_its_keys_and_returns_with_all_confirmed_events
         assert_eq!(hung.node.with(|rooms, _| rooms.0).await?, confirmed);
         Ok(())
     });
+}
+
+#[test]
+fn node_fetches_a_snapshot_before_it_returns_even_if_the_donors_were_busy_at_first() {
+    let mut config = Config::lan();
+    config.engine.history = 1 << 20;
+    with_configured(
+        |builder| builder.config(config.clone()),
+        async |world, instances| {
+            let [first, second, hung] = instances else { unreachable!() };
+            let heals_at = world.now() + 120 * SECOND;
+            first.block(hung, 120 * SECOND).await?;
+            world.sleep(80 * SECOND).await;
+            for _ in 0..100 {
+                first.node.emit(Described("x".repeat(100_000))).await?;
+                first.node.emit(Opened).everywhere().await?;
+            }
+            world.sleep(heals_at - SECOND - world.now()).await;
+            first.node.send(second.node.id(), Query(70 * SECOND)).await?;
+            second.node.send(first.node.id(), Query(70 * SECOND)).await?;
+            while hung.process.can_serve().is_err() {
+                assert!(world.now() < heals_at + 90 * SECOND, "{:?}", hung.process.can_serve());
+                world.sleep(SECOND / 10).await;
+            }
+            assert!(hung.node.stats().await?.counted.missed > 0, "the first search has failed");
+            assert_eq!(hung.node.with(|rooms, _| rooms.0).await?, 100);
+            Ok(())
+        },
+    );
 }
 
 #[test]
