@@ -395,7 +395,7 @@ pub mod __private {
 
     pub mod health {
         pub use crate::api::readiness::{has_stepped_aside, only_reports, until_unready};
-        pub use crate::api::reply::confirm;
+        pub use crate::api::reply::reply_has_applied;
         pub use crate::health::{
             FAILS_AFTER, HANGS_AFTER, HARMLESS_LAG, Health, MAX_LAG, STALLS_AFTER, State, Symptoms,
             UNWELL_AFTER,

@@ -14,7 +14,7 @@ use super::ttl::estimates::RemainingTtlsRequest;
 use super::ttl::expiry::deadline_source;
 use super::ttl::timestamps::{DeviatingTtls, DeviatingTtlsRequest};
 use crate::limits::WriteError;
-use devts::__private::health::confirm;
+use devts::__private::health::reply_has_applied;
 use devts::handlers::Deferred;
 use devts::toolkit::log_line;
 use devts::{Context, Node};
@@ -78,7 +78,7 @@ impl Node for Kv {
     #[on]
     fn confirm_write(&mut self, write: ConfirmWrite, cx: &mut Context<Self>) -> Deferred<bool> {
         let (reply, deferred) = cx.defer();
-        confirm(reply, self.map.has_applied(&write.key, write.version));
+        reply_has_applied(reply, self.map.has_applied(&write.key, write.version));
         deferred
     }
 

@@ -101,10 +101,10 @@ impl Replier {
         }
     }
 
-    /// Sends a reply that reveals only which events have been handled.
+    /// Sends a confirmation, which promises that events have been applied, but not that they are durable here.
     ///
-    /// It waits until the events that those handlers have emitted are durable, and for no others. A slow disk
-    /// would otherwise delay the confirmations of all emitters.
+    /// It waits for the events that their handlers have emitted, and for no others. A slow disk would
+    /// otherwise delay the confirmations of all emitters.
     pub(crate) fn confirm(mut self, reply: &dyn AnyValue) {
         let is_urgent = self.core.log.as_ref().is_some_and(|log| log.are_reactions_durable());
         let mut body = Vec::new();
@@ -281,7 +281,7 @@ impl<R: Serialize> Reply<R> {
 }
 
 /// Replies whether this node has applied a write, without waiting for unrelated writes to its disk.
-pub fn confirm(reply: Reply<bool>, has_applied: bool) {
+pub fn reply_has_applied(reply: Reply<bool>, has_applied: bool) {
     if let Some(replier) = reply.replier {
         reply.scope.enter(|| replier.confirm(&has_applied));
     }

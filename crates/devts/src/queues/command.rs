@@ -81,7 +81,7 @@ pub(crate) enum Command {
         outcome: Outcome,
         body: Body,
     },
-    /// A successful reply that reveals nothing which a crash could undo.
+    /// A confirmation, which promises nothing about the durability of this node's events.
     UrgentReply {
         to: Life,
         request: RequestId,
