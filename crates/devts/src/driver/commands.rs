@@ -59,11 +59,11 @@ impl Driver {
         self.core.log.as_ref().is_none_or(|log| log.is_durable(last))
     }
 
-    /// Passes on the first events of a batch whose later ones still wait for the disk.
+    /// Passes on the durable events of a batch whose later ones wait for a write that takes long.
     ///
-    /// Their callers have been told that they are emitted, and a node that catches up waits for them. So a
-    /// write that hangs must not hold them back. It copies the batch, and therefore runs only periodically.
+    /// Their callers have been told that they are emitted, and a node that catches up waits for them.
     pub(super) fn pass_on_durable_events(&mut self, now: Instant) {
+        self.take_delayed_events();
         let (Some(last), Some(log)) = (self.unsynced, &self.core.log) else { return };
         let taken: u64 = self.taken.iter().map(Buffer::count).sum();
         let mut durable = taken.saturating_sub(last.saturating_sub(log.last_durable()));
@@ -75,7 +75,18 @@ impl Driver {
             let mut front = buffer.take_front(durable);
             durable -= front.count();
             self.engine.emit(now, &front.marks, &mut front.bytes);
-            self.core.driver.wake();
+        }
+    }
+
+    /// Adds the events to the waiting batch, if the send window was full when that was taken.
+    fn take_delayed_events(&mut self) {
+        let lacks_events = self.unsynced.is_some() && self.taken.iter().all(|buffer| buffer.bytes.is_empty());
+        if lacks_events && self.joined && self.engine.may_emit() {
+            let mut outbox = self.core.outbox();
+            self.unsynced = Some(outbox.count());
+            let woken = outbox.take_events(&mut self.queue, &mut self.taken);
+            drop(outbox);
+            woken.wake();
         }
     }
 

@@ -319,7 +319,6 @@ impl Driver {
 
     fn do_periodic_checks(&mut self, now: Instant) {
         self.checks_at = now + WATCHDOG_INTERVAL;
-        self.pass_on_durable_events(now);
         self.watch_health(now);
         self.watch_isolation(now);
         self.log_survivors(now);

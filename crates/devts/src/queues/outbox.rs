@@ -331,6 +331,13 @@ impl Outbox {
         self.waiters.take()
     }
 
+    /// Like [`swap`](Outbox::swap), but leaves the commands, and only adds the new types to `queue`.
+    pub(crate) fn take_events(&mut self, queue: &mut Commands, events: &mut Vec<Buffer>) -> Woken {
+        queue.types.extend(self.types.take_fresh());
+        self.batch.swap(events);
+        self.waiters.take()
+    }
+
     /// Takes the commands that need not wait for an fsync.
     pub(crate) fn take_urgent(&mut self) -> Vec<Command> {
         std::mem::take(&mut self.urgent)

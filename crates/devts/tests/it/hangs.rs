@@ -108,6 +108,12 @@ impl Instance {
     }
 }
 
+fn with_short_history() -> Config {
+    let mut config = Config::lan();
+    config.engine.history = 1 << 20;
+    config
+}
+
 fn with_instances(directory: Option<&str>, test: impl AsyncFnOnce(&World, &[Instance]) -> Result) {
     let configure = |builder: Builder<Rooms>| match directory {
         Some(directory) => builder.data(directory),
@@ -267,8 +273,8 @@ fn node_whose_handler_hangs_loses_its_keys_and_returns_with_all_confirmed_events
 
 #[test]
 fn node_fetches_a_snapshot_before_it_returns_even_if_the_donors_were_busy_at_first() {
-    let mut config = Config::lan();
-    config.engine.history = 1 << 20;
+    let mut config = with_short_history();
+    config.donor_timeout = SECOND / 20;
     with_configured(
         |builder| builder.config(config.clone()),
         async |world, instances| {
@@ -278,16 +284,16 @@ fn node_fetches_a_snapshot_before_it_returns_even_if_the_donors_were_busy_at_fir
             world.sleep(80 * SECOND).await;
             for _ in 0..100 {
                 first.node.emit(Described("x".repeat(100_000))).await?;
-                first.node.emit(Opened).everywhere().await?;
+                first.node.emit(Opened).include_self().everywhere().await?;
             }
             world.sleep(heals_at - SECOND - world.now()).await;
-            first.node.send(second.node.id(), Query(70 * SECOND)).await?;
-            second.node.send(first.node.id(), Query(70 * SECOND)).await?;
+            first.node.send(second.node.id(), Query(9 * SECOND)).await?;
+            second.node.send(first.node.id(), Query(9 * SECOND)).await?;
             while hung.process.can_serve().is_err() {
-                assert!(world.now() < heals_at + 90 * SECOND, "{:?}", hung.process.can_serve());
+                assert!(world.now() < heals_at + 30 * SECOND, "{:?}", hung.process.can_serve());
                 world.sleep(SECOND / 10).await;
             }
-            assert!(hung.node.stats().await?.counted.missed > 0, "the first search has failed");
+            assert!(hung.node.stats().await?.counted.missed > 0, "the first search should have failed");
             assert_eq!(hung.node.with(|rooms, _| rooms.0).await?, 100);
             Ok(())
         },
@@ -332,31 +338,56 @@ fn node_returns_although_the_disk_of_a_peer_has_begun_to_hang() {
     });
 }
 
+/// Keeps emitting, and counts the rooms whose `emit` has returned.
+fn keep_opening(world: &World, instance: &Instance, description_len: usize, opened: &Shared<u32>) {
+    let (node, opened) = (instance.node.clone(), opened.clone());
+    world.spawn(async move {
+        while node.emit(Opened).await.is_ok() {
+            opened.with(|count| *count += 1);
+            _ = node.emit(Described("x".repeat(description_len))).await;
+        }
+    });
+}
+
 /// The journal and the driver form their batches independently, so these differ in some of the rounds.
 #[test]
 fn events_that_were_emitted_before_a_disk_hangs_reach_the_peers() {
     with_instances(Some("rooms"), async |world, instances| {
         let [peer, _, sick] = instances else { unreachable!() };
-        let emitted = Shared::<u32>::default();
-        for _ in 0..8 {
-            let (node, emitted) = (sick.node.clone(), emitted.clone());
-            world.spawn(async move {
-                while node.emit(Opened).await.is_ok() {
-                    emitted.with(|count| *count += 1);
-                }
-            });
-        }
+        let opened = Shared::default();
+        sick.host.disk().set_speed(Some(100 * FSYNC_BYTES));
+        (0..8).for_each(|_| keep_opening(world, sick, 0, &opened));
         for round in 0..20 {
-            sick.host.disk().set_speed(Some(100 * FSYNC_BYTES));
-            world.sleep(SECOND / 10).await;
+            world.sleep(SECOND).await;
             sick.host.disk().set_speed(Some(FSYNC_BYTES / 4));
-            world.sleep(3 * SECOND).await;
-            assert_eq!(peer.node.with(|rooms, _| rooms.0).await?, emitted.get(), "round {round}");
+            world.sleep(7 * SECOND / 2).await;
+            assert_eq!(peer.node.with(|rooms, _| rooms.0).await?, opened.get(), "round {round}");
             sick.host.disk().set_speed(Some(100 * FSYNC_BYTES));
-            world.sleep(3 * SECOND / 2).await;
+            world.sleep(SECOND).await;
         }
         Ok(())
     });
+}
+
+#[test]
+fn events_that_waited_for_a_slow_peer_do_not_wait_for_a_disk_that_hangs_later() {
+    with_configured(
+        |builder| builder.data("rooms").config(with_short_history()),
+        async |world, instances| {
+            let [peer, slow, sick] = instances else { unreachable!() };
+            let opened = Shared::default();
+            peer.node.send(slow.node.id(), Query(3 * SECOND)).await?;
+            keep_opening(world, sick, 100_000, &opened);
+            world.sleep(5 * SECOND / 2).await;
+            assert!(peer.node.with(|rooms, _| rooms.0).await? < opened.get(), "the window should be full");
+            sick.host.disk().set_speed(Some(FSYNC_BYTES / 256));
+            peer.node.emit(Knocked).await?;
+            world.sleep(5 * SECOND).await;
+            // The slow peer has opened a room too, at the knock.
+            assert_eq!(peer.node.with(|rooms, _| rooms.0).await?, opened.get() + 1);
+            Ok(())
+        },
+    );
 }
 
 #[test]

@@ -9,7 +9,7 @@ mod aside;
 mod symptoms;
 
 use super::Driver;
-use crate::health::{Health, State};
+use crate::health::{HARMLESS_LAG, Health, State};
 use crate::members::announcement::{Announcement, Availability};
 use crate::node_core::NotReadyReason;
 use aside::Standing;
@@ -30,6 +30,9 @@ pub(super) struct Watchdog {
 impl Driver {
     pub(super) fn watch_health(&mut self, now: Instant) {
         self.watchdog.timings.check(&self.core, now);
+        if self.watchdog.timings.write_lag() >= HARMLESS_LAG {
+            self.pass_on_durable_events(now);
+        }
         // The hooks of a start and of a stop may take long, and the node serves nothing then.
         if self.core.joining.has_joined.load(Relaxed) && self.stopping.is_none() {
             let hang = self.watchdog.timings.report_hang(&self.core, now);

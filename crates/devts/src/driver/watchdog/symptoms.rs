@@ -80,7 +80,7 @@ impl Timings {
         }
     }
 
-    fn write_lag(&self) -> Duration {
+    pub(super) fn write_lag(&self) -> Duration {
         self.write.observed.saturating_sub(self.write_allowance)
     }
 
