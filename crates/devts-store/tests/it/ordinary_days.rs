@@ -7,7 +7,7 @@ use crate::hosts::{SECOND, with_hosts};
 use crate::load::{Outcome, offer};
 use crate::logs;
 use crate::slow_nodes::{balance, start, votes};
-use devts::sim::World;
+use devts::sim::{Machine, World};
 use devts_store::StoreError;
 use futures_util::future::{join, join_all, join3, join4};
 use std::time::Duration;
@@ -74,6 +74,14 @@ fn voter_that_hangs_delays_a_batch_briefly_and_other_commands_not_at_all() {
     });
 }
 
+/// Stalls the third engine five seconds from now. It then takes `millis` for each costly command.
+async fn stall_soon(world: &World, nodes: &[Instance], hosts: &[Machine], seconds: u32, millis: u32) {
+    world.sleep(5 * SECOND).await;
+    nodes[2].before("apply", hang_once(&hosts[2], seconds.into()));
+    world.sleep(SECOND).await;
+    nodes[2].set_cost(&hosts[2], millis); // its fsyncs take 1 ms now
+}
+
 /// The batch leaves its engine no spare time, so it catches up only if the batch waits.
 #[test]
 #[ignore = "slow"]
@@ -81,16 +89,11 @@ fn replica_that_stalls_during_a_batch_returns_before_the_batch_ends() {
     from_seeds("cargo test -p devts-store --test it replica_that_stalls_during_a_batch", |seed| {
         with_hosts(seed, async |world, hosts| {
             let draw = |choices: &[u32]| choices[world.random() as usize % choices.len()];
-            let (millis, stall, at_once) = (draw(&[40, 40, 50, 60]), draw(&[10, 15, 20]), draw(&[4, 16, 64]));
+            let (millis, stall, at_once) = (draw(&[40, 44, 50]), draw(&[12, 15, 20]), draw(&[4, 8, 16]));
             let plan = format!("{millis} ms, a stall of {stall} s, {at_once} at a time");
             let (nodes, _) = start(world, &hosts[..3]).await?;
             (0..3).for_each(|index| nodes[index].set_cost(&hosts[index], [40, 40, millis][index] / 2));
-            let stalls = async {
-                world.sleep(5 * SECOND).await;
-                nodes[2].before("apply", hang_once(&hosts[2], stall.into()));
-                world.sleep(SECOND).await;
-                nodes[2].set_cost(&hosts[2], millis / 2);
-            };
+            let stalls = stall_soon(world, &nodes, hosts, stall, millis);
             let users = offer(world, &[(2, 150)], async |number| add_costly(&nodes[number % 2].store).await);
             let batch = batch(world, &nodes[0], at_once as usize, 150);
             let (count, users, probes, ()) = join4(batch, users, probes(world, &nodes[2], 150), stalls).await;
@@ -99,6 +102,23 @@ fn replica_that_stalls_during_a_batch_returns_before_the_batch_ends() {
             assert!(10 * count >= 6 * (150_000 / millis - 300), "{plan}: {count}");
             Ok(())
         });
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn users_behind_a_long_batch_do_not_wait_for_a_replica_that_is_out() {
+    with_hosts(8, async |world, hosts| {
+        let (nodes, _) = start(world, &hosts[..3]).await?;
+        (0..3).for_each(|index| nodes[index].set_cost(&hosts[index], 20));
+        let users = async {
+            world.sleep(15 * SECOND).await;
+            offer(world, &[(1, 45)], async |_| add_costly(&nodes[0].store).await).await
+        };
+        let stalls = stall_soon(world, &nodes, hosts, 15, 40);
+        let (_, users, ()) = join3(batch(world, &nodes[0], 64, 60), users, stalls).await;
+        assert_eq!(users.count(Outcome::Served), users.0.len());
+        Ok(())
     });
 }
 

@@ -30,6 +30,8 @@ pub(crate) struct Pacing {
 /// The commands that wait. Urgent ones never do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Paused {
+    /// Another command takes any number of them along. It is for a replica that serves nobody at present.
+    OnlyBulk,
     Bulk,
     All,
 }
@@ -50,7 +52,7 @@ impl Pacing {
     /// Returns whether the first call of a lane waits.
     pub(super) fn holds_back(self, lane: &VecDeque<Call>, window: &Window) -> bool {
         let (Some(paused), Some(first)) = (self.paused, lane.front()) else { return false };
-        let is_long = || lane.len() > window.size(first.request.timeout);
+        let is_long = || paused != Paused::OnlyBulk && lane.len() > window.size(first.request.timeout);
         paused.includes(first) && (is_long() || lane.iter().rev().all(|call| paused.includes(call)))
     }
 

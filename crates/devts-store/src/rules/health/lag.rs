@@ -25,6 +25,7 @@ struct Mark {
 pub(super) struct Lag {
     /// Those of the unapplied entries, in log order.
     marks: VecDeque<Mark>,
+    /// When the machine last got past a mark.
     progressed_at: Duration,
     /// If the latest progress was quick, the time by which the next one is due.
     quick_until: Duration,
@@ -39,8 +40,8 @@ impl Lag {
         self.marks.front().is_some_and(|oldest| oldest.trails)
     }
 
-    /// Returns whether the machine applies entries at no less than a fraction of the speed at which they were
-    /// committed. It is not sick then, whatever has caused its lag.
+    /// Returns whether the machine applies entries at no less than a quarter of the speed at which they were
+    /// committed. Pauses of the writers can then let it catch up.
     pub(super) fn is_machine_quick(&self, now: Duration) -> bool {
         now < self.quick_until
     }
@@ -59,6 +60,7 @@ impl Lag {
         let applied = self.marks.partition_point(|mark| mark.index <= index);
         let Some(oldest) = self.marks.drain(..applied).next() else { return };
         let lag = self.get(now);
+        // The time that the store and this machine have each taken for these entries.
         let committed_within = now.saturating_sub(oldest.since + lag);
         let applied_within = now.saturating_sub(oldest.since.max(self.progressed_at));
         self.progressed_at = now;

@@ -4,15 +4,17 @@
 //! their callers. So bulk commands pause for any peer that trails this replica. If most replicas trail, they
 //! cannot leave the load balancer, so a node that writes much pauses its other commands too.
 //!
-//! Only peers that are well apply this backpressure. A pause has a time limit and ends once it stops reducing
-//! their lag, and the next one needs a further poll. So a peer that never catches up cannot starve a writer.
+//! A peer that never catches up must not starve a writer. So such a pause has a time limit and ends once it
+//! stops reducing the lag, the next one needs a further poll, and only peers that are well cause one.
 //!
-//! A batch at full speed leaves a replica no time to make up for a stall. So one that is behind, but whose
-//! machine is quick again, [requests](pause_to_request) pauses of bulk commands itself.
+//! A batch at full speed would then leave a replica no time to make up for a stall. So one that is behind, but
+//! whose machine is quick again, [requests](pause_to_request) pauses of bulk commands. A writer grants them
+//! for at most three quarters of the time.
 
 use super::{POLL_TTL, Peer, Poll};
 use crate::machine::callers::pacing::{BULK_TIMEOUT, Pacing, Paused};
 use devts::__private::health::{HANGS_AFTER, HARMLESS_LAG, MAX_LAG};
+use std::ops::Range;
 use std::time::Duration;
 
 /// By how much the lag of a peer may exceed that of this replica. By the time that it does, the peer has
@@ -24,8 +26,7 @@ const RECENT_ENTRIES: u64 = 128;
 
 /// Returns the pause that a recovering replica requests.
 ///
-/// It leaves the writers a quarter of the time, in case it never catches up. The replica chooses that time,
-/// because writers that took turns would keep it busy. Once it has caught up, the pauses are short anyway.
+/// Until it has caught up, it chooses the gaps between the pauses. Writers that took turns would keep it busy.
 pub(super) fn pause_to_request(has_caught_up: bool, now: Duration) -> Duration {
     let cycle = MAX_LAG + HARMLESS_LAG;
     let elapsed = if has_caught_up { 0 } else { now.as_millis() % cycle.as_millis() };
@@ -50,7 +51,7 @@ struct Round {
 impl Pause {
     fn has_timed_out(&self, now: Duration) -> bool {
         let limit = match self.of {
-            Paused::Bulk => BULK_TIMEOUT / 10,
+            Paused::OnlyBulk | Paused::Bulk => BULK_TIMEOUT / 10,
             Paused::All => MAX_LAG,
         };
         now >= self.since + limit
@@ -60,8 +61,8 @@ impl Pause {
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     pause: Option<Pause>,
-    /// The end of the pause that peers have requested.
-    requested_until: Duration,
+    /// The latest pause that was granted at the request of a peer.
+    granted: Range<Duration>,
     /// When a poll last found that most replicas trail.
     most_trailed_at: Option<Duration>,
     /// The numbers of this node's commands and of all entries among those that were applied lately.
@@ -71,10 +72,10 @@ pub(super) struct Pace {
 
 impl Pace {
     pub(super) fn get(&self, now: Duration) -> Pacing {
-        let requested = (now < self.requested_until).then_some(Paused::Bulk);
+        let granted = self.granted.contains(&now).then_some(Paused::OnlyBulk);
         Pacing {
             is_on: true,
-            paused: self.pause.filter(|pause| !pause.has_timed_out(now)).map(|pause| pause.of).or(requested),
+            paused: self.pause.filter(|pause| !pause.has_timed_out(now)).map(|pause| pause.of).or(granted),
             is_cautious: self.most_trailed_at.is_some_and(|at| now < at + POLL_TTL),
         }
     }
@@ -92,9 +93,19 @@ impl Pace {
     pub(super) fn on_poll(&mut self, poll: &Poll, applied: u64, lag: Duration, now: Duration) {
         let lagging =
             poll.peers.iter().map(|peer| peer.measurements).filter(|peer| peer.lag > lag + TOLERANCE);
-        let requested = lagging.map(|peer| peer.requested_pause).max().unwrap_or_default();
-        self.requested_until = now + requested.min(MAX_LAG);
+        self.grant(lagging.map(|peer| peer.requested_pause).max().unwrap_or_default(), now);
         self.review_pause(poll, applied, lag, now);
+    }
+
+    /// A pause is never extended and is followed by a gap, because the requests of several peers can overlap.
+    fn grant(&mut self, requested: Duration, now: Duration) {
+        let Range { start, end } = self.granted;
+        let requested_end = now + requested.min(MAX_LAG);
+        if now < end {
+            self.granted.end = end.min(requested_end);
+        } else if now >= end + (end - start) / 3 {
+            self.granted = now..requested_end;
+        }
     }
 
     /// Starts, continues or ends the pause for the peers that are well.

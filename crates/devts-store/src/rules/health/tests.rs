@@ -143,6 +143,21 @@ fn writer_pauses_three_seconds_in_four_for_a_peer_that_is_behind_unless_that_one
 }
 
 #[test]
+fn writer_keeps_a_quarter_of_the_time_however_its_peers_request_pauses_and_all_if_it_only_reports() {
+    let paused = |only_reports| {
+        let mut monitor = Monitor::default();
+        monitor.observe(Observation { only_reports, ..Observation::default() }, Duration::ZERO);
+        let insists = Measurements { progress: None, requested_pause: Duration::MAX, ..serving(20) };
+        let is_paused = |now: &Duration| {
+            monitor.on_poll(&poll_of([insists; 2]), *now);
+            monitor.pacing(*now).paused.is_some()
+        };
+        (0..400).map(|tenths| Duration::from_millis(100 * tenths)).filter(is_paused).count()
+    };
+    assert_eq!([false, true].map(paused), [300, 0]);
+}
+
+#[test]
 fn pauses_for_most_peers_have_gaps_and_end_once_those_hang() {
     let is_paused = |monitor: &Monitor, now| monitor.pacing(now).paused == Some(Paused::All);
     let stalls = stalls_during(10..100);
