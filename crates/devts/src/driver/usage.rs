@@ -13,7 +13,8 @@ impl Driver {
     /// polls reach it on an idle node.
     pub(super) fn report_excess_requests(&mut self) {
         let count = self.engine.counters().requests_busy;
-        if std::mem::replace(&mut self.requests_busy, count) != count && self.stopping.is_none() {
+        let has_other_cause = self.stopping.is_some() || self.core.condition.objection().is_some();
+        if std::mem::replace(&mut self.requests_busy, count) != count && !has_other_cause {
             let text = format!(
                 "this node is overloaded by the open requests of a peer, and refuses those beyond {} with `Busy`. \
                  Send fewer at a time, or raise `engine.requests`. If a handler keeps `Reply` tokens, drop those \

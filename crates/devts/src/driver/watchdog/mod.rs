@@ -36,7 +36,7 @@ impl Driver {
         // The hooks of a start and of a stop may take long, and the node serves nothing then.
         if self.core.joining.has_joined.load(Relaxed) && self.stopping.is_none() {
             let hang = self.watchdog.timings.report_hang(&self.core, now);
-            let state = self.review_health(now);
+            let state = self.review_health(hang.as_deref(), now);
             self.review_standing(state == State::Failed);
             self.core.condition.set_objection(objection(state, hang, self.core.condition.is_aside()));
         }
@@ -44,13 +44,13 @@ impl Driver {
     }
 
     /// Logs a change of the state, and returns the state on which the node acts.
-    fn review_health(&mut self, now: Instant) -> State {
+    fn review_health(&mut self, hang: Option<&str>, now: Instant) -> State {
         let Watchdog { timings, health, .. } = &mut self.watchdog;
         let before = health.state();
         let state = health.review(timings.symptoms(&self.core, before), now.since_origin());
         let is_enforced = self.core.joining.settings.enforces_health;
         if state != before {
-            let (level, text) = describe(state, is_enforced);
+            let (level, text) = describe(state, hang, &self.core.kind, is_enforced);
             self.core.log_line(level, "devts::node", text);
         }
         if is_enforced { state } else { State::Well }
@@ -95,13 +95,15 @@ fn objection(state: State, hang: Option<String>, is_aside: bool) -> Option<NotRe
     Some(NotReadyReason { reason, can_serve: !is_out })
 }
 
-fn describe(state: State, is_enforced: bool) -> (Level, String) {
+/// The line repeats the cause, because the warning about a hang appears only once an hour.
+fn describe(state: State, hang: Option<&str>, kind: &str, is_enforced: bool) -> (Level, String) {
     let (name, consequence) = match state {
-        State::Well | State::Slow => return (Level::Info, "this node no longer counts as behind".into()),
-        State::Behind => ("is behind", "its instance leaves the load balancer"),
-        State::Failed => ("has failed", "it steps aside, so its keys move and `everywhere` skips it"),
+        State::Well | State::Slow => return (Level::Info, "this node is well again".into()),
+        State::Behind => ("is behind", "Its instance leaves the load balancer"),
+        State::Failed => ("has failed", "It steps aside, so its keys move and `everywhere` skips it"),
     };
+    let cause = hang.unwrap_or("it has hung a moment ago");
     let consequence =
-        if is_enforced { consequence } else { "it keeps its duties, because health is only reported" };
-    (Level::Warn, format!("this node {name}: {consequence}"))
+        if is_enforced { consequence } else { "It keeps its duties, because health is only reported" };
+    (Level::Warn, format!("this `{kind}` node {name}: {cause}. {consequence}"))
 }

@@ -106,7 +106,7 @@ impl Timings {
         if subject != self.logged_hang {
             match subject.as_ref().zip(reason.as_ref()) {
                 Some((subject, reason)) => {
-                    let text = format!("this node hangs: {reason}");
+                    let text = format!("this `{}` node hangs: {reason}", core.kind);
                     core.log_problem(Level::Warn, "devts::node", &format!("hang {subject}"), text);
                 }
                 None => core.log_line(Level::Info, "devts::node", "this node no longer hangs"),
