@@ -394,7 +394,7 @@ pub mod __private {
     pub use serde::{Serialize, de::DeserializeOwned};
 
     pub mod health {
-        pub use crate::api::readiness::{has_stepped_aside, only_reports, until_unready};
+        pub use crate::api::readiness::{announced_state, has_stepped_aside, only_reports, until_unready};
         pub use crate::api::reply::reply_has_applied;
         pub use crate::health::{
             FAILS_AFTER, HANGS_AFTER, HARMLESS_LAG, Health, MAX_LAG, STALLS_AFTER, State, Symptoms,

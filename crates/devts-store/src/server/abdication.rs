@@ -89,7 +89,7 @@ impl Member {
 impl Server {
     pub(crate) fn on_campaign_request(&mut self, CampaignRequest { term }: CampaignRequest, cx: &mut Cx) {
         let Some(member) = self.phase.member_mut() else { return };
-        let of_leader = member.replica.leader().map(|leader| member.state_of(leader, cx.now()));
+        let of_leader = member.replica.leader().map(|leader| member.state_of(leader, cx));
         let is_no_better = member.health.state() == State::Slow && of_leader == Some(State::Slow);
         if is_no_better || !member.may_succeed(term, &self.common, cx.now()) {
             return;

@@ -50,7 +50,7 @@ impl Member {
         let can_work = !is_full && common.host.has_state(&self.replica);
         let works = |disk: &DiskId| {
             let is_broken = *disk == self.known.me && !can_work;
-            let is_behind = self.state_of(*disk, cx.now()) >= State::Behind;
+            let is_behind = self.state_of(*disk, cx) >= State::Behind;
             present.contains(disk) && !is_broken && !is_behind && !self.abstains(*disk, cx.now())
         };
         let (working, broken): (Vec<DiskId>, Vec<DiskId>) = voters.iter().copied().partition(works);
@@ -160,7 +160,7 @@ impl Server {
         cx.set_gauge("devts_store_failures_tolerated", text, tolerated);
         let text = "1 if the store is less available than intended, or sees another store";
         cx.set_gauge("devts_store_degraded", text, is_degraded.into());
-        let text = "1 if this replica is so much slower than its peers that it does not lead";
+        let text = "1 if this replica is slow, is behind or has failed";
         cx.set_gauge(
             "devts_store_slow",
             text,

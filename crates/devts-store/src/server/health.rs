@@ -24,6 +24,9 @@ const _: () = assert!(2 * COMPARE_INTERVAL.as_millis() < POLL_TTL.as_millis());
 const SLOW: &str = "the disk of this replica is much slower than those of its peers, so it leaves the leadership \
     to them. Check or replace the disk";
 
+const ON_PROBATION: &str =
+    "the store's replica was behind, and returns once it has kept up for a few seconds";
+
 impl Member {
     /// Shows the monitor the present state, paces the callers, and logs a change.
     pub(super) fn review_health(&mut self, common: &mut Common, cx: &Cx) {
@@ -109,7 +112,7 @@ impl Member {
             Some(Peer {
                 measurements: measurements_of(disk).or(of_silence)?,
                 votes: voters.contains(&disk),
-                is_well: self.state_of(disk, cx.now()) == State::Well,
+                is_well: self.state_of(disk, cx) == State::Well,
             })
         };
         let poll = Poll {
@@ -122,9 +125,9 @@ impl Member {
     }
 
     /// Returns the running peers that have reported that they are not well.
-    pub(super) fn unwell_peers(&self, now: Duration) -> Unwell {
+    pub(super) fn unwell_peers(&self, cx: &Cx) -> Unwell {
         let from = |state| {
-            self.present_peers().into_iter().filter(move |disk| self.state_of(*disk, now) >= state).collect()
+            self.present_peers().into_iter().filter(move |disk| self.state_of(*disk, cx) >= state).collect()
         };
         Unwell { all: from(State::Slow), failed: from(State::Failed) }
     }
@@ -160,13 +163,12 @@ impl Member {
         let state = match self.health.diagnosis() {
             State::Well => return None,
             State::Slow => return Some(SLOW.into()),
+            _ if self.health.is_on_probation() => return Some(ON_PROBATION.into()),
             State::Behind => "is behind",
             State::Failed => "has failed",
         };
         let failure = self.transfers.failure().map(|why| format!("it cannot receive a snapshot: {why}"));
-        let cause = if self.health.is_on_probation() {
-            "it has caught up, but has yet to keep up for a while"
-        } else if self.may_disk_hang(cx.now()) {
+        let cause = if self.may_disk_hang(cx.now()) {
             "a write to its disk does not return"
         } else if self.health.is_slow() {
             "its disk is much slower than theirs"

@@ -152,7 +152,7 @@ impl Member {
         }
         let present = self.present();
         let handover = self.handover(cx).filter(|handover| handover.is_settled);
-        self.reconfiguration.unwell = self.unwell_peers(cx.now());
+        self.reconfiguration.unwell = self.unwell_peers(cx);
         self.reconfiguration.rebalance(&mut self.replica, &self.known.members, &present, handover, cx);
     }
 }

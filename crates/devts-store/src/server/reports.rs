@@ -18,7 +18,7 @@ use crate::rules::space::Supply;
 use crate::rules::voting::{Voter, has_lost_end_of_log, is_rolled_back};
 use crate::storage::progress::{OwnProgress, Progress, Remembered};
 use crate::storage::record::{DiskId, Position};
-use devts::__private::health::{HANGS_AFTER, State};
+use devts::__private::health::{HANGS_AFTER, State, announced_state};
 use devts::Event;
 use devts::toolkit::unblock_disk;
 use devts_proto::sorted::SortedMap;
@@ -256,12 +256,14 @@ impl Member {
     }
 
     /// Returns the state in which a disk, which may be this node's, is known to be.
-    pub(super) fn state_of(&self, disk: DiskId, now: Duration) -> State {
-        match self.reports.exchanges.get(&disk).map(|exchange| exchange.state) {
-            _ if disk == self.known.me => self.health.state(),
-            Some((state, until)) if now < until => state,
+    pub(super) fn state_of(&self, disk: DiskId, cx: &Cx) -> State {
+        let reported = match self.reports.exchanges.get(&disk).map(|exchange| exchange.state) {
+            _ if disk == self.known.me => return self.health.state(),
+            Some((state, until)) if cx.now() < until => state,
             _ => State::Well,
-        }
+        };
+        // A replica that hangs in a turn, such as the `apply` of a `Machine`, sends no reports.
+        self.known.members.node(disk).map_or(reported, |node| reported.max(announced_state(cx, node)))
     }
 
     /// Returns what decides whether this node may vote.

@@ -55,6 +55,25 @@ fn leader_with_a_slow_disk_hands_over() {
     }
 }
 
+/// This is how the `apply` of a `Machine` hangs.
+#[test]
+fn peers_report_a_replica_whose_turn_hangs_and_give_its_vote_to_a_spare() {
+    with_hosts(1, async |world, hosts| {
+        let (nodes, leader) = start(world, &hosts[..4]).await?;
+        let hang = nodes[(leader + 1) % 3].store.node().call(|_, cx| Box::pin(cx.sleep(200 * SECOND)));
+        world.spawn(async move { _ = hang.await });
+        balance(world, &[&nodes[leader]], 20).await;
+        assert_eq!(nodes[leader].gauge("devts_store_failures_tolerated").await, 0);
+        balance(world, &[&nodes[leader]], 45).await;
+        assert!(!votes(&nodes[3]).await);
+        balance(world, &[&nodes[leader]], 20).await;
+        assert!(votes(&nodes[3]).await);
+        assert_eq!(nodes[leader].gauge("devts_store_failures_tolerated").await, 1);
+        assert_eq!(logs::count("node has failed: `"), 1);
+        Ok(())
+    });
+}
+
 /// Such a write ends just before the followers would take the disk for hung, and later ones get more time.
 #[test]
 fn leader_whose_writes_take_seconds_hands_over_without_waiting_for_many_of_them() {

@@ -1,6 +1,8 @@
 //! Lets a node report that it cannot serve requests, which makes the readiness check of its process fail.
 
 use crate::api::cluster::Cluster;
+use crate::health::State;
+use crate::members::announcement::Availability;
 use crate::node_core::NotReadyReason;
 use crate::sync::lock;
 use devts_proto::NodeId;
@@ -15,6 +17,17 @@ pub fn only_reports(cluster: &Cluster) -> bool {
 /// it before reading the node's state, not after.
 pub fn has_stepped_aside(cluster: &Cluster) -> bool {
     cluster.core.condition.is_aside()
+}
+
+/// Returns the state that another member has announced, which it does even while its handlers hang.
+pub fn announced_state(cluster: &Cluster, member: NodeId) -> State {
+    let view = cluster.view();
+    let Some(member) = view.member(member) else { return State::Well };
+    match cluster.core.picks.availability(member, cluster.now()) {
+        Availability::Unwell(_) if member.ready => State::Behind,
+        Availability::Unwell(_) => State::Failed,
+        Availability::Starting | Availability::Available | Availability::Stopping => State::Well,
+    }
 }
 
 /// Completes once `member` is in the view without being ready, and never if the node stops.

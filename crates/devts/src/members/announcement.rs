@@ -22,6 +22,7 @@ const UNAVAILABLE: &str = "unavailable";
 /// The texts of [`UNAVAILABLE`].
 const STARTING: &str = "yes";
 const STOPPING: &str = "stopping";
+const UNWELL: &str = "unwell ";
 
 #[derive(Debug, PartialEq)]
 pub(crate) enum Announcement {
@@ -59,8 +60,8 @@ pub(crate) enum Availability {
     Starting,
     Available,
     Stopping,
-    /// The node hangs or has a full disk, in this minute of its clock. Peers read it as `Starting`, and the
-    /// number only makes each repetition a change.
+    /// The node hangs or has a full disk, in this minute of its clock. The number only makes each repetition
+    /// a change.
     Unwell(u64),
 }
 
@@ -86,7 +87,7 @@ impl Announcement {
             Self::Availability(Availability::Starting) => (UNAVAILABLE, STARTING.into()),
             Self::Availability(Availability::Available) => (UNAVAILABLE, String::new()),
             Self::Availability(Availability::Stopping) => (UNAVAILABLE, STOPPING.into()),
-            Self::Availability(Availability::Unwell(minute)) => (UNAVAILABLE, format!("unwell {minute}")),
+            Self::Availability(Availability::Unwell(minute)) => (UNAVAILABLE, format!("{UNWELL}{minute}")),
             Self::Status { key, value } => return (key, value),
             Self::MessageSchemas { kind, schemas } => return (kind, schemas),
         };
@@ -123,7 +124,10 @@ impl Announcement {
             (SNAPSHOT_FAILURE, _) => Self::SnapshotFailure(Some(text)),
             (UNAVAILABLE, "") => Self::Availability(Availability::Available),
             (UNAVAILABLE, STOPPING) => Self::Availability(Availability::Stopping),
-            (UNAVAILABLE, _) => Self::Availability(Availability::Starting),
+            (UNAVAILABLE, text) => {
+                let minute = text.strip_prefix(UNWELL).and_then(|minute| minute.parse().ok());
+                Self::Availability(minute.map_or(Availability::Starting, Availability::Unwell))
+            }
             _ if key.starts_with(STATUS) => Self::Status { key, value: text },
             _ => Self::MessageSchemas { kind: key, schemas: text },
         })
@@ -164,11 +168,15 @@ mod tests {
     }
 
     #[test]
+    fn unwell_member_is_told_apart_from_one_that_starts() {
+        assert_eq!(Availability(Unwell(60)).encode(), ("unavailable".into(), "unwell 60".into()));
+        assert_eq!(decode("unavailable", "unwell 60"), Some(Availability(Unwell(60))));
+    }
+
+    #[test]
     fn unknown_texts_are_read_as_in_0_1_2() {
         assert_eq!(decode("state gaps", "many"), None);
         assert_eq!(decode("unavailable", "busy"), Some(Availability(Starting)));
-        let (key, text) = Availability(Unwell(60)).encode();
-        assert_eq!(decode(&key, &text), Some(Availability(Starting)));
         assert_eq!(decode("encoding state", "half"), Some(EncodingSnapshot(Some(Duration::ZERO))));
     }
 }

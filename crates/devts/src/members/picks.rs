@@ -39,7 +39,7 @@ struct State {
 struct Unavailable {
     boot: u64,
     expiry: Duration,
-    is_stopping: bool,
+    reason: Availability,
 }
 
 impl Picks {
@@ -49,8 +49,7 @@ impl Picks {
         unavailable.retain(|node, hint| *node != member.node && now < hint.expiry);
         if availability != Availability::Available {
             evict_for(unavailable, &member.node, |_| true);
-            let is_stopping = availability == Availability::Stopping;
-            let hint = Unavailable { boot: member.boot, expiry: now + HINT_TTL, is_stopping };
+            let hint = Unavailable { boot: member.boot, expiry: now + HINT_TTL, reason: availability };
             unavailable.insert(member.node, hint);
         }
     }
@@ -60,13 +59,19 @@ impl Picks {
         lock(&self.0)
             .unavailable
             .get(&member.node)
-            .is_some_and(|hint| hint.boot == member.boot && hint.is_stopping)
+            .is_some_and(|hint| hint.boot == member.boot && hint.reason == Availability::Stopping)
     }
 
     /// Returns whether another member serves requests, as far as this node knows.
     pub(crate) fn is_available(&self, member: &Member, now: Duration) -> bool {
+        member.ready && self.availability(member, now) == Availability::Available
+    }
+
+    /// Returns what another member has last announced.
+    pub(crate) fn availability(&self, member: &Member, now: Duration) -> Availability {
         let hint = lock(&self.0).unavailable.get(&member.id).copied();
-        member.ready && hint.is_none_or(|hint| hint.boot != member.boot || now >= hint.expiry)
+        let valid = hint.filter(|hint| hint.boot == member.boot && now < hint.expiry);
+        valid.map_or(Availability::Available, |hint| hint.reason)
     }
 
     /// Returns the next of the `candidates` for this call site. The rotation is offset by the `picker`'s id,
