@@ -74,6 +74,20 @@ fn peers_report_a_replica_whose_turn_hangs_and_give_its_vote_to_a_spare() {
     });
 }
 
+#[test]
+fn replica_that_finishes_a_slow_turn_first_does_not_report_its_peers() {
+    with_hosts(1, async |world, hosts| {
+        let (nodes, _) = start(world, &hosts[..3]).await?;
+        for (node, seconds) in nodes.iter().zip([15, 50, 50]) {
+            let turn = node.store.node().call(move |_, cx| Box::pin(cx.sleep(seconds * SECOND)));
+            world.spawn(async move { _ = turn.await });
+        }
+        world.sleep(30 * SECOND).await;
+        assert_eq!(nodes[0].gauge("devts_store_degraded").await, 0);
+        Ok(())
+    });
+}
+
 /// Such a write ends just before the followers would take the disk for hung, and later ones get more time.
 #[test]
 fn leader_whose_writes_take_seconds_hands_over_without_waiting_for_many_of_them() {

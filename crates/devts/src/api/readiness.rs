@@ -24,9 +24,9 @@ pub fn announced_state(cluster: &Cluster, member: NodeId) -> State {
     let view = cluster.view();
     let Some(member) = view.member(member) else { return State::Well };
     match cluster.core.picks.availability(member, cluster.now()) {
-        Availability::Unwell(_) if member.ready => State::Behind,
-        Availability::Unwell(_) => State::Failed,
-        Availability::Starting | Availability::Available | Availability::Stopping => State::Well,
+        Availability::Behind(_) if member.ready => State::Behind,
+        Availability::Behind(_) => State::Failed,
+        _ => State::Well,
     }
 }
 

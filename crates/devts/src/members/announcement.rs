@@ -22,7 +22,7 @@ const UNAVAILABLE: &str = "unavailable";
 /// The texts of [`UNAVAILABLE`].
 const STARTING: &str = "yes";
 const STOPPING: &str = "stopping";
-const UNWELL: &str = "unwell ";
+const BEHIND: &str = "behind ";
 
 #[derive(Debug, PartialEq)]
 pub(crate) enum Announcement {
@@ -60,9 +60,11 @@ pub(crate) enum Availability {
     Starting,
     Available,
     Stopping,
-    /// The node hangs or has a full disk, in this minute of its clock. The number only makes each repetition
-    /// a change.
+    /// The node hangs or has a full disk, in this minute of its clock. Peers read it as `Starting`, and the
+    /// number only makes each repetition a change.
     Unwell(u64),
+    /// Likewise, but the node is also [behind](crate::health::State::Behind) or has failed.
+    Behind(u64),
 }
 
 impl Announcement {
@@ -87,7 +89,8 @@ impl Announcement {
             Self::Availability(Availability::Starting) => (UNAVAILABLE, STARTING.into()),
             Self::Availability(Availability::Available) => (UNAVAILABLE, String::new()),
             Self::Availability(Availability::Stopping) => (UNAVAILABLE, STOPPING.into()),
-            Self::Availability(Availability::Unwell(minute)) => (UNAVAILABLE, format!("{UNWELL}{minute}")),
+            Self::Availability(Availability::Unwell(minute)) => (UNAVAILABLE, format!("unwell {minute}")),
+            Self::Availability(Availability::Behind(minute)) => (UNAVAILABLE, format!("{BEHIND}{minute}")),
             Self::Status { key, value } => return (key, value),
             Self::MessageSchemas { kind, schemas } => return (kind, schemas),
         };
@@ -125,8 +128,8 @@ impl Announcement {
             (UNAVAILABLE, "") => Self::Availability(Availability::Available),
             (UNAVAILABLE, STOPPING) => Self::Availability(Availability::Stopping),
             (UNAVAILABLE, text) => {
-                let minute = text.strip_prefix(UNWELL).and_then(|minute| minute.parse().ok());
-                Self::Availability(minute.map_or(Availability::Starting, Availability::Unwell))
+                let minute = text.strip_prefix(BEHIND).and_then(|minute| minute.parse().ok());
+                Self::Availability(minute.map_or(Availability::Starting, Availability::Behind))
             }
             _ if key.starts_with(STATUS) => Self::Status { key, value: text },
             _ => Self::MessageSchemas { kind: key, schemas: text },
@@ -137,7 +140,7 @@ impl Announcement {
 #[cfg(test)]
 mod tests {
     use super::Announcement::{self, *};
-    use super::Availability::{Available, Starting, Stopping, Unwell};
+    use super::Availability::{Available, Behind, Starting, Stopping, Unwell};
     use std::time::Duration;
 
     fn decode(key: &str, text: &str) -> Option<Announcement> {
@@ -168,9 +171,12 @@ mod tests {
     }
 
     #[test]
-    fn unwell_member_is_told_apart_from_one_that_starts() {
-        assert_eq!(Availability(Unwell(60)).encode(), ("unavailable".into(), "unwell 60".into()));
-        assert_eq!(decode("unavailable", "unwell 60"), Some(Availability(Unwell(60))));
+    fn member_that_is_behind_is_told_apart_from_one_that_only_hangs() {
+        let received = [Unwell(60), Behind(60)].map(|availability| {
+            let (key, text) = Availability(availability).encode();
+            decode(&key, &text)
+        });
+        assert_eq!(received, [Some(Availability(Starting)), Some(Availability(Behind(60)))]);
     }
 
     #[test]

@@ -23,8 +23,8 @@ pub(super) struct Watchdog {
     timings: Timings,
     health: Health,
     standing: Standing,
-    /// The minute in which the node last announced that it is unwell, unless it has revoked that.
-    announced_minute: Option<u64>,
+    /// How the node last announced that it is unwell, unless it has revoked that.
+    announced: Option<Availability>,
 }
 
 impl Driver {
@@ -59,22 +59,26 @@ impl Driver {
     /// Announces whether this node serves requests. Being unwell overrides that it does.
     pub(super) fn announce_availability(&mut self, availability: Availability, now: Instant) {
         self.availability = availability;
-        self.watchdog.announced_minute = self.unwell_minute(now);
-        let announced = self.watchdog.announced_minute.map_or(availability, Availability::Unwell);
-        Announcement::Availability(announced).send(&mut self.engine);
+        self.watchdog.announced = self.unavailability(now);
+        Announcement::Availability(self.watchdog.announced.unwrap_or(availability)).send(&mut self.engine);
         self.core.driver.wake(); // the engine's outputs may have been polled already in this iteration
     }
 
     /// Announces that the node has become well or unwell. It repeats the latter, because peers forget it.
     pub(super) fn renew_announcement(&mut self, now: Instant) {
-        if self.unwell_minute(now) != self.watchdog.announced_minute {
+        if self.unavailability(now) != self.watchdog.announced {
             self.announce_availability(self.availability, now);
         }
     }
 
-    fn unwell_minute(&self, now: Instant) -> Option<u64> {
-        let is_unwell = self.availability == Availability::Available && self.core.is_unwell();
-        is_unwell.then(|| now.since_origin().as_secs() / 60)
+    /// Returns what a node that is unwell announces.
+    fn unavailability(&self, now: Instant) -> Option<Availability> {
+        if self.availability != Availability::Available || !self.core.is_unwell() {
+            return None;
+        }
+        let minute = now.since_origin().as_secs() / 60;
+        let is_out = self.core.condition.objection().is_some_and(|objection| !objection.can_serve);
+        Some(if is_out { Availability::Behind(minute) } else { Availability::Unwell(minute) })
     }
 }
 
