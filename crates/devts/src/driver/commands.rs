@@ -59,7 +59,7 @@ impl Driver {
         self.core.log.as_ref().is_none_or(|log| log.is_durable(last))
     }
 
-    /// Passes on the durable events of a batch whose later ones wait for a write that takes long.
+    /// Passes on the durable events of a batch whose later ones wait for a slow or a full disk.
     ///
     /// Their callers have been told that they are emitted, and a node that catches up waits for them.
     pub(super) fn pass_on_durable_events(&mut self, now: Instant) {

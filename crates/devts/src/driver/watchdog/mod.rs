@@ -30,7 +30,7 @@ pub(super) struct Watchdog {
 impl Driver {
     pub(super) fn watch_health(&mut self, now: Instant) {
         self.watchdog.timings.check(&self.core, now);
-        if self.watchdog.timings.write_lag() >= HARMLESS_LAG {
+        if self.watchdog.timings.write_lag() >= HARMLESS_LAG || self.core.is_disk_full() {
             self.pass_on_durable_events(now);
         }
         // The hooks of a start and of a stop may take long, and the node serves nothing then.
