@@ -124,7 +124,7 @@ impl Member {
         self.review_health(common, cx);
     }
 
-    /// Returns the running peers that have reported that they are not well.
+    /// Returns the running peers that are known not to be well.
     pub(super) fn unwell_peers(&self, cx: &Cx) -> Unwell {
         let from = |state| {
             self.present_peers().into_iter().filter(move |disk| self.state_of(*disk, cx) >= state).collect()

@@ -2,8 +2,8 @@
 //!
 //! The commands of a node keep their order, so a paused one would hold up all later ones. A call that is not
 //! paused itself therefore takes those before it along, unless they are so many that it has to wait anyway.
-//! An urgent call takes any number along. A bulk writer is still slowed down then, because it gets its
-//! replies only after the pause.
+//! It takes any number along if it is urgent, or the pause is [`Paused::OnlyBulk`]. A bulk writer is still
+//! slowed down then, because it gets its replies only after the pause.
 
 use super::Callers;
 use super::call::Call;
