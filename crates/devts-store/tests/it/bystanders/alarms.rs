@@ -27,6 +27,9 @@ pub(super) fn violations(plan: &Plan, culprit: Option<Culprit>, record: &Record)
         violations.push(format!("instance {} loses the leadership", before.leader));
     }
     let demoted = before.voters.difference(&after.voters).filter(|instance| !may_lose_duties(**instance));
+    // A founder takes its vote back, and from another voter if the spare that has replaced it leads.
+    let has_founder_returned = after.voters.contains(&plan.origin) && !before.voters.contains(&after.leader);
+    let demoted = demoted.skip(usize::from(is_away(culprit) && has_founder_returned));
     violations.extend(demoted.map(|instance| format!("instance {instance} loses its vote")));
     violations
 }
