@@ -101,7 +101,7 @@ impl Replier {
         }
     }
 
-    /// Sends a confirmation, which promises that events have been applied, but not that they are durable here.
+    /// Sends a confirmation, which promises that events are applied here, but not that they are durable.
     ///
     /// It waits for the events that their handlers have emitted, and for no others. A slow disk would
     /// otherwise delay the confirmations of all emitters.

@@ -7,9 +7,9 @@
 //! A peer that never catches up must not starve a writer. So such a pause has a time limit and ends once it
 //! stops reducing the lag, the next one needs a further poll, and only peers that are well cause one.
 //!
-//! A batch at full speed would then leave a replica no time to make up for a stall. So one that is behind, but
-//! whose machine is quick again, [requests](pause_to_request) pauses of bulk commands. A writer grants them
-//! for at most three quarters of the time.
+//! A batch at full speed would then leave a replica no time to make up for a stall. So one that is behind,
+//! but whose machine is quick again, [requests](pause_to_request) pauses of bulk commands. A writer grants
+//! them for at most three quarters of the time.
 
 use super::{POLL_TTL, Peer, Poll};
 use crate::machine::callers::pacing::{BULK_TIMEOUT, Pacing, Paused};
@@ -26,7 +26,7 @@ const RECENT_ENTRIES: u64 = 128;
 
 /// Returns the pause that a recovering replica requests.
 ///
-/// Until it has caught up, it chooses the gaps between the pauses. Writers that took turns would keep it busy.
+/// Until it has caught up, it chooses the gaps itself. Writers that took turns would keep it busy.
 pub(super) fn pause_to_request(has_caught_up: bool, now: Duration) -> Duration {
     let cycle = MAX_LAG + HARMLESS_LAG;
     let elapsed = if has_caught_up { 0 } else { now.as_millis() % cycle.as_millis() };
