@@ -89,7 +89,9 @@ fn replica_that_stalls_during_a_batch_returns_before_the_batch_ends() {
     from_seeds("cargo test -p devts-store --test it replica_that_stalls_during_a_batch", |seed| {
         with_hosts(seed, async |world, hosts| {
             let draw = |choices: &[u32]| choices[world.random() as usize % choices.len()];
-            let (millis, stall, at_once) = (draw(&[40, 44, 50]), draw(&[12, 15, 20]), draw(&[4, 8, 16]));
+            let millis = draw(&[40, 44, 50]);
+            let stall = draw(&[12, 15, 20]);
+            let at_once = draw(&[4, 8, 16]);
             let plan = format!("{millis} ms, a stall of {stall} s, {at_once} at a time");
             let (nodes, _) = start(world, &hosts[..3]).await?;
             (0..3).for_each(|index| nodes[index].set_cost(&hosts[index], [40, 40, millis][index] / 2));

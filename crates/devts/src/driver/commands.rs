@@ -78,7 +78,8 @@ impl Driver {
         }
     }
 
-    /// Adds the events to the waiting batch, if the send window was full when that was taken.
+    /// A batch that was taken while the send window was full has left its events in the outbox. This adds
+    /// them once the window has capacity, so that the durable ones need not wait for the rest of the batch.
     fn take_delayed_events(&mut self) {
         let lacks_events = self.unsynced.is_some() && self.taken.iter().all(|buffer| buffer.bytes.is_empty());
         if lacks_events && self.joined && self.engine.may_emit() {

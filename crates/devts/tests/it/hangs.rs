@@ -340,7 +340,8 @@ fn node_returns_although_the_disk_of_a_peer_has_begun_to_hang() {
 
 /// Keeps emitting, and counts the rooms whose `emit` has returned.
 fn keep_opening(world: &World, instance: &Instance, description_len: usize, opened: &Shared<u32>) {
-    let (node, opened) = (instance.node.clone(), opened.clone());
+    let node = instance.node.clone();
+    let opened = opened.clone();
     world.spawn(async move {
         while node.emit(Opened).await.is_ok() {
             opened.with(|count| *count += 1);

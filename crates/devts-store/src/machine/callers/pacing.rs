@@ -30,7 +30,8 @@ pub(crate) struct Pacing {
 /// The commands that wait. Urgent ones never do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Paused {
-    /// Another command takes any number of them along. It is for a replica that serves nobody at present.
+    /// Bulk commands wait, but never delay an ordinary command that follows them. This pause helps a replica
+    /// that is out of the load balancer, which is not worth slowing down any user.
     OnlyBulk,
     Bulk,
     All,

@@ -27,7 +27,7 @@ pub(super) struct Lag {
     marks: VecDeque<Mark>,
     /// When the machine last got past a mark.
     progressed_at: Duration,
-    /// If the latest progress was quick, the time by which the next one is due.
+    /// The machine counts as [quick](Self::is_machine_quick) until then, unless it gets past another mark.
     quick_until: Duration,
 }
 

@@ -21,12 +21,16 @@ use std::time::Duration;
 /// queued several times as much work.
 pub(super) const TOLERANCE: Duration = HARMLESS_LAG.checked_div(4).unwrap();
 
+/// How many times longer a granted pause is than the gap after it.
+const PAUSE_PER_GAP: u32 = (MAX_LAG.as_millis() / HARMLESS_LAG.as_millis()) as u32;
+
 /// About this many of the latest entries decide whether this node is a main writer.
 const RECENT_ENTRIES: u64 = 128;
 
 /// Returns the pause that a recovering replica requests.
 ///
-/// Until it has caught up, it chooses the gaps itself. Writers that took turns would keep it busy.
+/// Until it has caught up, the requested pauses follow this replica's clock, so that all writers pause at the
+/// same time. If each chose its own gaps, one of them would nearly always be writing.
 pub(super) fn pause_to_request(has_caught_up: bool, now: Duration) -> Duration {
     let cycle = MAX_LAG + HARMLESS_LAG;
     let elapsed = if has_caught_up { 0 } else { now.as_millis() % cycle.as_millis() };
@@ -98,12 +102,13 @@ impl Pace {
     }
 
     /// A pause is never extended and is followed by a gap, because the requests of several peers can overlap.
+    /// The gap has the same share as in the cycle of [`pause_to_request`].
     fn grant(&mut self, requested: Duration, now: Duration) {
         let Range { start, end } = self.granted;
         let requested_end = now + requested.min(MAX_LAG);
         if now < end {
             self.granted.end = end.min(requested_end);
-        } else if now >= end + (end - start) / 3 {
+        } else if now >= end + (end - start) / PAUSE_PER_GAP {
             self.granted = now..requested_end;
         }
     }

@@ -59,20 +59,20 @@ impl Driver {
     /// Announces whether this node serves requests. Being unwell overrides that it does.
     pub(super) fn announce_availability(&mut self, availability: Availability, now: Instant) {
         self.availability = availability;
-        self.watchdog.announced = self.unavailability(now);
+        self.watchdog.announced = self.availability_to_announce(now);
         Announcement::Availability(self.watchdog.announced.unwrap_or(availability)).send(&mut self.engine);
         self.core.driver.wake(); // the engine's outputs may have been polled already in this iteration
     }
 
     /// Announces that the node has become well or unwell. It repeats the latter, because peers forget it.
     pub(super) fn renew_announcement(&mut self, now: Instant) {
-        if self.unavailability(now) != self.watchdog.announced {
+        if self.availability_to_announce(now) != self.watchdog.announced {
             self.announce_availability(self.availability, now);
         }
     }
 
     /// Returns what a node that is unwell announces.
-    fn unavailability(&self, now: Instant) -> Option<Availability> {
+    fn availability_to_announce(&self, now: Instant) -> Option<Availability> {
         if self.availability != Availability::Available || !self.core.is_unwell() {
             return None;
         }
@@ -106,7 +106,7 @@ fn describe(state: State, hang: Option<&str>, kind: &str, is_enforced: bool) -> 
         State::Behind => ("is behind", "Its instance leaves the load balancer"),
         State::Failed => ("has failed", "It steps aside, so its keys move and `everywhere` skips it"),
     };
-    let cause = hang.unwrap_or("it has hung a moment ago");
+    let cause = hang.unwrap_or("it has only just resumed after a hang");
     let consequence =
         if is_enforced { consequence } else { "It keeps its duties, because health is only reported" };
     (Level::Warn, format!("this `{kind}` node {name}: {cause}. {consequence}"))
