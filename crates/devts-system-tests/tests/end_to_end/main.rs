@@ -51,6 +51,7 @@ mod stats;
 mod systemd;
 mod three;
 mod tutorial;
+mod unlogged;
 mod upgrade;
 mod visitors;
 mod why;

@@ -166,21 +166,28 @@ async fn stop(core: &Arc<Core>) -> std::result::Result<(), StopError> {
 /// See [`NodeHandle::stopped`].
 #[inline(never)]
 fn stopped(core: &Core) -> ErasedFuture<'_, std::result::Result<(), StopError>> {
-    ErasedFuture::new(async move {
-        match core.wait_for_end().await {
-            Cause::Requested => Ok(()),
-            Cause::Failed(text) => Err(StopError::Failed { text }),
-            Cause::Panicked(text) => Err(StopError::Panicked { text }),
-            Cause::DuplicateId(address) => Err(StopError::DuplicateId { address }),
-            Cause::ClockSetBack => Err(StopError::ClockSetBack),
-            Cause::Exhausted => Err(StopError::Exhausted),
-            Cause::Overdue => Err(StopError::TurnsDropped),
-            Cause::Internal(text) => Err(StopError::Internal { text }),
-            Cause::HostGone => Err(StopError::HostGone),
-            Cause::Data(text) => Err(StopError::Data { text }),
-            Cause::Minority { members, expected } => Err(StopError::Minority { members, expected }),
-        }
-    })
+    ErasedFuture::new(async move { result_of(core.wait_for_end().await) })
+}
+
+/// Returns the error of a node that has failed, even if it has not finished stopping.
+pub(crate) fn failure(core: &Core) -> Option<StopError> {
+    result_of(core.cause()?).err()
+}
+
+fn result_of(cause: Cause) -> std::result::Result<(), StopError> {
+    match cause {
+        Cause::Requested => Ok(()),
+        Cause::Failed(text) => Err(StopError::Failed { text }),
+        Cause::Panicked(text) => Err(StopError::Panicked { text }),
+        Cause::DuplicateId(address) => Err(StopError::DuplicateId { address }),
+        Cause::ClockSetBack => Err(StopError::ClockSetBack),
+        Cause::Exhausted => Err(StopError::Exhausted),
+        Cause::Overdue => Err(StopError::TurnsDropped),
+        Cause::Internal(text) => Err(StopError::Internal { text }),
+        Cause::HostGone => Err(StopError::HostGone),
+        Cause::Data(text) => Err(StopError::Data { text }),
+        Cause::Minority { members, expected } => Err(StopError::Minority { members, expected }),
+    }
 }
 
 impl<N: Send + 'static> NodeHandle<N> {

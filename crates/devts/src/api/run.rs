@@ -1,7 +1,7 @@
 //! `run_until` and `try_run_until`, which keep an application's nodes running until it is time to shut down.
 
 use crate::api::cluster::Cluster;
-use crate::api::handle::{NodeHandle, StopError};
+use crate::api::handle::{NodeHandle, StopError, failure};
 use crate::error::{Error, Result};
 use crate::node_core::grace::Phase;
 use crate::node_core::stop_deadline;
@@ -103,8 +103,8 @@ pub async fn run_until<const COUNT: usize>(future: impl Future, nodes: [&Cluster
 ///
 /// # Errors
 ///
-/// Returns the future's error once all nodes have stopped. If the future did not fail, returns the error of
-/// the first node that failed or did not stop cleanly.
+/// Once all nodes have stopped, returns the future's error, unless a node had failed before. Otherwise
+/// returns the error of the first node that failed or did not stop cleanly.
 ///
 /// # Cancel safety
 ///
@@ -117,12 +117,21 @@ where
     E: Into<Box<dyn StdError + Send + Sync>>,
 {
     const { assert!(COUNT > 0, "there is no node to run") };
-    let error = output_unless_stopped(future.into_future(), &nodes)
+    let served = output_unless_stopped(future.into_future(), &nodes)
         .await
-        .and_then(|output| output.err())
-        .map(Error::from_boxed);
-    let stopped = stop_all(&nodes).await.map_err(Error::from);
-    error.map_or(stopped, Err)
+        .map_or(Ok(()), |output| output.map(drop).map_err(Error::from_boxed));
+    let earlier_failure = nodes.iter().find_map(|node| failure(&node.core));
+    conclude(earlier_failure, served, stop_all(&nodes).await.map_err(Error::from))
+}
+
+/// Returns the first error of a run. If a node had failed when the server returned, the server has usually
+/// just got "stopped" from it, and only the node knows the cause.
+pub(crate) fn conclude(earlier_failure: Option<StopError>, served: Result, stopped: Result) -> Result {
+    let Some(failure) = earlier_failure else { return served.and(stopped) };
+    if let Err(error) = served {
+        log::warn!(target: "devts", "the server has failed after a node did: {}", error.line());
+    }
+    Err(failure.into())
 }
 
 impl<N> NodeHandle<N> {

@@ -6,7 +6,9 @@ use crate::queues::command::{Command, Commands};
 use crate::queues::outbox::ShutdownStage;
 use crate::sync::lock;
 use crate::sync::waiters::{Waiters, Woken};
+use log::LevelFilter;
 use std::future::poll_fn;
+use std::io::{Write, stderr};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::SeqCst;
 use std::task::Poll;
@@ -52,6 +54,8 @@ pub(super) struct Lifecycle {
     stage: Stage,
     /// Whether the node has left the cluster, and only has to close its streams.
     has_left: bool,
+    /// See [`Core::set_unattended`].
+    is_unattended: bool,
     pub(super) grace: Grace,
     /// Woken when any of the other fields changes.
     pub(super) waiters: Waiters,
@@ -60,6 +64,22 @@ pub(super) struct Lifecycle {
 impl Lifecycle {
     pub(super) fn is_running(&self) -> bool {
         self.stage == Stage::Running
+    }
+
+    fn cause(&self) -> Option<&Cause> {
+        match &self.stage {
+            Stage::Running => None,
+            Stage::Stopping(cause) | Stage::Stopped(cause) => Some(cause),
+        }
+    }
+
+    fn print_unattended_failure(&self) {
+        if let Some(Cause::Failed(text)) = self.cause()
+            && self.is_unattended
+            && log::max_level() == LevelFilter::Off
+        {
+            _ = writeln!(stderr(), "a node has stopped after an error: {text}");
+        }
     }
 }
 
@@ -87,6 +107,20 @@ impl Core {
     /// Returns whether the node has stopped on request, without any failure.
     pub(crate) fn has_stopped_on_request(&self) -> bool {
         lock(&self.lifecycle).stage == Stage::Stopped(Cause::Requested)
+    }
+
+    /// Returns why the node is stopping or has stopped, if it is.
+    pub(crate) fn cause(&self) -> Option<Cause> {
+        lock(&self.lifecycle).cause().cloned()
+    }
+
+    /// A node is *unattended* before its process calls `run_until`. A program that exits then, because a call
+    /// has returned "stopped", never learns the cause. So unless there is a logger, an unattended node prints
+    /// the error with which it stops, or has stopped before this call.
+    pub(crate) fn set_unattended(&self, is_unattended: bool) {
+        let mut lifecycle = lock(&self.lifecycle);
+        lifecycle.is_unattended = is_unattended;
+        lifecycle.print_unattended_failure();
     }
 
     /// Returns the reason why the node cannot serve requests, if there is one.
@@ -139,6 +173,7 @@ impl Core {
         let running = lifecycle.stage == Stage::Running;
         if running {
             lifecycle.stage = Stage::Stopping(cause);
+            lifecycle.print_unattended_failure(); // before any call fails, which can end the program
             self.is_stopping.store(true, SeqCst);
             let woken = lifecycle.waiters.take();
             drop(lifecycle);
@@ -200,10 +235,7 @@ impl Core {
         // The commands hold oneshot senders, which must also be dropped outside of the lock.
         drop((queue, urgent));
         let mut lifecycle = lock(&self.lifecycle);
-        let cause = match &lifecycle.stage {
-            Stage::Running => Cause::Requested,
-            Stage::Stopping(cause) | Stage::Stopped(cause) => cause.clone(),
-        };
+        let cause = lifecycle.cause().cloned().unwrap_or(Cause::Requested);
         lifecycle.stage = Stage::Stopped(cause);
         self.is_stopping.store(true, SeqCst);
         let woken = lifecycle.waiters.take();

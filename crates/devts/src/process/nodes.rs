@@ -68,6 +68,7 @@ impl Process {
                 std::future::pending::<()>().await;
             });
         }
+        core.set_unattended(self.is_supervised());
         self.adopt(core).await
     }
 

@@ -2,8 +2,8 @@
 
 use super::{Process, systemd};
 use crate::api::cluster::Cluster;
-use crate::api::handle::StopError;
-use crate::api::run::stop_all;
+use crate::api::handle::{StopError, failure};
+use crate::api::run::{conclude, stop_all};
 use crate::error::{Error, Result};
 use crate::node_core::Core;
 use crate::node_core::grace::Phase;
@@ -86,8 +86,12 @@ impl Process {
     ///
     /// # Errors
     ///
-    /// Returns the error of `server` once all nodes have stopped. If `server` did not fail, returns the error
-    /// of a node that did. Fails immediately if no node is running.
+    /// Once all nodes have stopped, returns the error of whichever has failed first: `server` or a node. So a
+    /// server that only notices a failed node does not hide the cause. Fails immediately if no node is
+    /// running.
+    ///
+    /// If a node of a process from [`Process::from_env`] [stops with an error](Cluster::stop_with_error)
+    /// before this call, and the program has no logger, that error is printed to stderr.
     ///
     /// # Cancel safety
     ///
@@ -126,11 +130,14 @@ impl Process {
         let Some(first) = nodes.first() else {
             return Err(Error::msg("the process has no running node: await `process.join(..)` first"));
         };
+        nodes.iter().for_each(|node| node.set_unattended(false));
         let served = match select(self.until_stop_is_due(first), pin!(server.into_future())).await {
             Either::Left(_) => Ok(()),
             Either::Right((output, _)) => output.into_result(),
         };
-        served.and(self.stop().await)
+        let earlier_failure =
+            self.nodes().iter().filter(|node| node.kind != GUEST).find_map(|node| failure(node));
+        conclude(earlier_failure, served, self.stop().await)
     }
 
     /// Completes when a node has stopped, or when the server's time to drain has expired after a stop signal.

@@ -15,6 +15,7 @@ in_virtual_time!(
     all_nodes_keep_working_until_every_stop_guard_is_dropped,
     stop_with_error_skips_guards_and_is_returned,
     try_run_until_stops_the_nodes_and_returns_the_servers_error,
+    try_run_until_returns_the_error_of_a_node_that_failed_before_the_server,
 );
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -86,4 +87,14 @@ async fn try_run_until_stops_the_nodes_and_returns_the_servers_error(runtime: Ar
     let error = try_run_until(server, [&node]).await.unwrap_err();
     assert_eq!(error.downcast_ref::<io::Error>().unwrap().kind(), io::ErrorKind::AddrInUse);
     assert!(node.with(|_, _| ()).await.is_err());
+}
+
+async fn try_run_until_returns_the_error_of_a_node_that_failed_before_the_server(runtime: ArcRuntime) {
+    let node = ledger(&runtime, ()).await.unwrap();
+    let server = async {
+        node.stop_with_error("the device was unplugged");
+        io::Result::<()>::Err(io::Error::other("the node has stopped"))
+    };
+    let error = try_run_until(server, [&node]).await.unwrap_err();
+    assert_eq!(error.downcast_ref(), Some(&StopError::Failed { text: "the device was unplugged".into() }));
 }
