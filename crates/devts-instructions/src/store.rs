@@ -1,7 +1,7 @@
-//! The workloads of a `Store` of three nodes. Its machine only counts bytes, and the callers are at the
-//! leader.
+//! The workloads of a `Store` of three nodes. Its machine counts bytes, and announces each command to no
+//! subscriber. The callers are at the leader.
 
-use devts::{Error, Result};
+use devts::{Error, Event, Result};
 use devts_nodes::store::{At, Machine, Store, StoreError, StoreHandle, status};
 use devts_sim::World;
 use futures_util::future::{join_all, try_join_all};
@@ -13,12 +13,17 @@ const COMMAND_SIZE: usize = 128;
 #[derive(Default, Serialize, Deserialize)]
 struct Count(u64);
 
+#[derive(Clone, Serialize, Deserialize, Event)]
+#[event("count.added")]
+struct Added(String);
+
 impl Machine for Count {
     const NAME: &'static str = "count";
     type Command = String;
     type Reply = u64;
 
-    fn apply(&mut self, text: String, _: &mut At) -> u64 {
+    fn apply(&mut self, text: String, at: &mut At) -> u64 {
+        at.announce(&text, || Added(text.clone()));
         self.0 += text.len() as u64;
         self.0
     }

@@ -1,5 +1,7 @@
 //! `StoreError`: why a call failed, and whether it may have taken effect.
 
+pub(crate) mod invalid;
+
 use crate::raft::message::Refusal;
 use crate::storage::map::Versioned;
 use devts::NodeId;
@@ -51,7 +53,7 @@ pub enum StoreError {
     /// A call waits for at least three quarters of its timeout, but only for a tenth while an overload lasts.
     Busy,
     /// The key, value, command or state cannot be stored, or the call is not possible on this node or for
-    /// this index. The method's documentation lists the cases.
+    /// this index. [`StoreError::invalid_kind`] tells the causes apart.
     Invalid {
         /// The reason.
         text: &'static str,
@@ -92,11 +94,6 @@ impl StoreError {
         }
     }
 }
-
-// A remote client turns to another node after these two refusals.
-pub(crate) const STOPPING: StoreError = StoreError::Invalid { text: "the store's node is stopping" };
-pub(crate) const UNKNOWN_QUERY: StoreError =
-    StoreError::Invalid { text: "the state machine does not know this query" };
 
 /// The phrase that marks an error as "definitely not applied". [`RemoteStore`](super::RemoteStore) looks for
 /// it in a `StoreError` that a program has formatted itself, so it is the one part of these messages that

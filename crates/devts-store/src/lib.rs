@@ -58,9 +58,10 @@
 //!
 //! | To | Start with | Related types |
 //! |---|---|---|
-//! | run a store | [`Store`], [`StoreHandle`] | [`StoreError`] |
+//! | run a store | [`Store`], [`StoreHandle`] | [`StoreError`], [`InvalidKind`] |
 //! | replicate a state in memory | [`Machine`], [`StoreHandle::apply`] | [`At`] |
 //! | replicate a storage engine | [`DiskMachine`], [`StoreHandle::barrier`] | [`Snapshot`], [`OnDisk`] |
+//! | react to every command | [`At::announce`], [`StoreHandle::subscribe`] | [`Announced`] |
 //! | test a state machine | [`Check`], and `kit` with the feature `sim` | |
 //! | apply a command later | [`At::timers`] | [`Timers`], [`TimerError`] |
 //! | read, write and watch keys | [`StoreHandle::get`], [`StoreHandle::put`] | [`Put`], [`Versioned`], [`Change`] |
@@ -132,11 +133,13 @@ pub use disk_machine::DiskMachine;
 pub use disk_machine::on_disk::OnDisk;
 pub use disk_machine::snapshot::Snapshot;
 pub use error::StoreError;
+pub use error::invalid::InvalidKind;
 pub use lease_state::jobs::Missed;
 pub use lease_state::runs::{CurrentRun, RunOutcome, RunRecord, Runs};
 #[doc(hidden)]
 pub use machine::Never;
 pub use machine::check::Check;
+pub use machine::events::Announced;
 pub use machine::timers::TimerError;
 pub use machine::{At, Machine};
 pub use remote::RemoteStore;

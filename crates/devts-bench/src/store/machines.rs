@@ -1,18 +1,26 @@
 //! State machines that only count bytes, so that the measured time is that of the library.
 
-use devts::Result;
+use devts::{Event, Result};
 use devts_nodes::store::{At, DiskMachine, Machine, Snapshot};
 use serde::{Deserialize, Serialize};
 
-/// Only a command of this size marks a key, so that the other measurements do not pay for that.
+/// Only a command of this size marks a key and announces an event, so that the other measurements do not pay
+/// for that.
 pub(super) const MARKING_BYTES: usize = 100;
 pub(super) const MARKED_KEY: &str = "count";
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Count(pub(super) u64);
 
+#[derive(Clone, Serialize, Deserialize, Event)]
+#[event("count.added")]
+pub(super) struct Added(String);
+
 impl Count {
-    fn add(&mut self, text: &str) -> u64 {
+    fn add(&mut self, text: &str, at: &At) -> u64 {
+        if text.len() == MARKING_BYTES {
+            at.announce(MARKED_KEY, || Added(text.into()));
+        }
         self.0 += text.len() as u64;
         self.0
     }
@@ -27,7 +35,7 @@ impl Machine for Count {
         if text.len() == MARKING_BYTES {
             at.mark_changed(MARKED_KEY);
         }
-        self.add(&text)
+        self.add(&text, at)
     }
 }
 
@@ -49,7 +57,7 @@ impl DiskMachine for NoEngine {
 
     fn apply(&mut self, batch: Vec<(String, At)>, position: &[u8]) -> Result<Vec<u64>> {
         self.position = Some(position.into());
-        Ok(batch.iter().map(|(text, _)| self.count.add(text)).collect())
+        Ok(batch.iter().map(|(text, at)| self.count.add(text, at)).collect())
     }
 
     fn sync(&mut self) -> Result {

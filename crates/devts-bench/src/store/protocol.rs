@@ -86,6 +86,8 @@ pub(super) enum Waiters {
     KeyOfState,
     OtherKeysOfMap,
     KeyOfMap,
+    OtherKeysOfEvents,
+    KeyOfEvents,
 }
 
 /// The result of a load.

@@ -15,6 +15,8 @@ const ON_DISK: &Rows = &[
     ("`applied_after`, all wake", Waiters::NextIndex),
     ("Tokio's `watch` channel, all wake", Waiters::Floor),
     ("`watch_leader`, idle", Waiters::Leader),
+    ("`subscribe`, 10 000 idle", Waiters::OtherKeysOfEvents),
+    ("`subscribe`, all wake", Waiters::KeyOfEvents),
 ];
 const IN_MEMORY: &Rows = &[
     ("none", Waiters::None),
@@ -22,6 +24,8 @@ const IN_MEMORY: &Rows = &[
     ("`observe`, all wake", Waiters::State),
     ("`observe_key`, idle", Waiters::OtherKeysOfState),
     ("`observe_key`, all wake", Waiters::KeyOfState),
+    ("`subscribe`, 10 000 idle", Waiters::OtherKeysOfEvents),
+    ("`subscribe`, all wake", Waiters::KeyOfEvents),
 ];
 const OF_MAP: &Rows = &[
     ("none", Waiters::None),

@@ -1,11 +1,11 @@
 //! The tasks that wait for changes in a member, while it is measured.
 
-use super::machines::{Count, MARKED_KEY, NoEngine};
+use super::machines::{Added, Count, MARKED_KEY, NoEngine};
 use super::member::Member;
 use super::protocol::Waiters;
 use crate::Result;
 use devts::Feed;
-use devts_nodes::store::{OnDisk, StoreHandle};
+use devts_nodes::store::{Machine, OnDisk, StoreHandle};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 const TASKS: u64 = 1000;
+const IDLE_SUBSCRIBERS: u64 = 10_000;
 /// The time for the tasks to take their first values, which is not measured.
 const START: Duration = Duration::from_millis(300);
 
@@ -30,6 +31,12 @@ impl Waiting {
         match (member, waiters) {
             (_, Waiters::None) => {}
             (Member::DiskMachine(store), Waiters::Floor) => waiting.follow_through_channel(store.clone()),
+            (Member::DiskMachine(store), Waiters::OtherKeysOfEvents | Waiters::KeyOfEvents) => {
+                waiting.subscribe(store, waiters).await?;
+            }
+            (Member::Machine(store), Waiters::OtherKeysOfEvents | Waiters::KeyOfEvents) => {
+                waiting.subscribe(store, waiters).await?;
+            }
             _ => {
                 for number in 0..TASKS {
                     waiting.add(member, waiters, number).await?;
@@ -69,6 +76,18 @@ impl Waiting {
             (Member::Map(store), Waiters::OtherKeysOfMap) => self.drain(store.watch(&other_key).await?.1),
             (Member::Map(store), Waiters::KeyOfMap) => self.drain(store.watch("").await?.1),
             _ => return Err("this side has no such waiters".into()),
+        }
+        Ok(())
+    }
+
+    async fn subscribe<M: Machine>(&mut self, store: &StoreHandle<M>, waiters: Waiters) -> Result {
+        let prefixes = match waiters {
+            Waiters::KeyOfEvents => vec![MARKED_KEY.to_owned(); TASKS as usize],
+            // They sort before and after the key, so the search for its prefixes is not trivial.
+            _ => (0..IDLE_SUBSCRIBERS).map(|number| format!("{number:x}/")).collect(),
+        };
+        for prefix in prefixes {
+            self.drain(store.subscribe::<Added, _>(prefix, |_| ()).await?.1);
         }
         Ok(())
     }

@@ -10,7 +10,8 @@ impl<D: DiskMachine> StoreHandle<OnDisk<D>> {
     /// call started.
     ///
     /// A read transaction that starts afterwards is linearizable. It runs on your own connection to the
-    /// engine, concurrently with further commands. Without a barrier, a read may be stale.
+    /// engine, concurrently with further commands. Without a barrier, a read may be stale. Before the first
+    /// one has succeeded, the engine may even be empty.
     ///
     /// # Examples
     ///
@@ -44,12 +45,13 @@ impl<D: DiskMachine> StoreHandle<OnDisk<D>> {
     /// this returns. Indexes are the same on all nodes with the same [`id`](StoreHandle::id), so a reader can
     /// resume on any of them. The call contacts no other node, and has no timeout.
     ///
-    /// A task that waits costs the node nothing until its command is applied.
+    /// A task that waits costs the node nothing until its command is applied. To be woken only by the
+    /// commands that change certain keys, use [`subscribe`](StoreHandle::subscribe).
     ///
     /// # Examples
     ///
     /// ```no_run
-    /// # use devts_store::{DiskMachine, OnDisk, StoreError, StoreHandle};
+    /// # use devts_store::{DiskMachine, InvalidKind, OnDisk, StoreHandle};
     /// # fn publish_changes(_: std::ops::RangeInclusive<u64>) {}
     /// # fn publish_reset() {}
     /// # async fn example(db: StoreHandle<OnDisk<impl DiskMachine>>) -> devts::Result {
@@ -61,7 +63,7 @@ impl<D: DiskMachine> StoreHandle<OnDisk<D>> {
     ///             seen = last;
     ///         }
     ///         // Some of what was published may have been undone.
-    ///         Err(StoreError::Invalid { .. }) => {
+    ///         Err(error) if error.invalid_kind() == Some(InvalidKind::Undone) => {
     ///             publish_reset();
     ///             seen = 0;
     ///         }

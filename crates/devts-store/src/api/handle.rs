@@ -316,6 +316,23 @@ impl<M: Machine> StoreHandle<M> {
         self.client.store_id().await
     }
 
+    /// Returns a number that identifies this node's replica, as in [`Leader::disk`](crate::Leader::disk) and
+    /// [`Voter::disk`](crate::Voter::disk).
+    ///
+    /// Unlike the node id, it survives restarts, because it belongs to the store's directory. It changes when
+    /// that directory is lost, and when the store is restored or recovered. The call contacts no other node.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`StoreHandle::read_local`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. It has no side effects.
+    pub async fn disk_id(&self) -> Result<u64, StoreError> {
+        self.client.disk_id().await
+    }
+
     /// Lets this node create an empty store although it has joined with
     /// [`bootstrap(false)`](devts::Builder::bootstrap). This has no effect on a store that exists.
     ///
@@ -405,15 +422,16 @@ impl<M: Machine> StoreHandle<M> {
     ///
     /// # Seeing every change
     ///
-    /// If a consumer must see every change, let `apply` record the changes in the state, as the outbox of the
-    /// `rooms` example does. After `Lagged`, let it compare `store.id()` with the one that it knows, and
-    /// start over if a restore has changed it.
+    /// To see every change while this process runs, use [`StoreHandle::subscribe`]. If a consumer must not
+    /// miss one across a crash either, let `apply` add the changes to an outbox in the state, and observe
+    /// that. After `Lagged`, compare [`StoreHandle::id`] with the one that the consumer knows, and start over
+    /// if a restore has changed it.
     pub async fn observe<T, F>(&self, project: F) -> Result<Feed<T>, StoreError>
     where
         T: Clone + PartialEq + Send + 'static,
         F: Fn(&M) -> T + Send + 'static,
     {
-        const { assert!(M::DISK_MACHINE_LOG_BYTES.is_none(), "to follow a `DiskMachine`, use `applied_after`") };
+        const { assert!(M::DISK_MACHINE_LOG_BYTES.is_none(), "to follow a `DiskMachine`, use `subscribe`") };
         self.client.observe(None, move |state| project(downcast_state(state))).await
     }
 
@@ -461,7 +479,7 @@ impl<M: Machine> StoreHandle<M> {
         T: Clone + PartialEq + Send + 'static,
         F: Fn(&M) -> T + Send + 'static,
     {
-        const { assert!(M::DISK_MACHINE_LOG_BYTES.is_none(), "to follow a `DiskMachine`, use `applied_after`") };
+        const { assert!(M::DISK_MACHINE_LOG_BYTES.is_none(), "to follow a `DiskMachine`, use `subscribe`") };
         let scope = Some(hash_bytes(key.as_bytes()));
         self.client.observe(scope, move |state| project(downcast_state(state))).await
     }

@@ -5,6 +5,7 @@
 
 mod context;
 mod disk_handle;
+mod events;
 pub(crate) mod handle;
 mod handlers;
 mod leadership;

@@ -1,9 +1,10 @@
 //! Commands and reads of the state machine.
 
 use super::Client;
-use crate::error::StoreError;
+use crate::error::{StoreError, invalid};
 use crate::machine::callers::inbox::{Outcome, Request};
 use crate::machine::erased::AnyMachine;
+use crate::machine::events::feeds::Feeds;
 use crate::machine::loan::Unavailable;
 use crate::machine::observers::{Observer, Scope};
 use crate::machine::running::read_state;
@@ -13,10 +14,11 @@ use crate::support::logging::warn_throttled;
 use bytes::Bytes;
 use devts::__private::{ErasedFuture, as_turn, yield_to_runtime};
 use devts::Feed;
-use devts::toolkit::FeedSender;
+use devts::toolkit::{FeedSender, extension};
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use std::sync::Arc;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::client::machine";
@@ -95,16 +97,20 @@ impl Client {
     ) -> Result<Bytes, StoreError> {
         match encoded {
             Ok(command) if command.len() <= max_bytes => Ok(command),
-            Ok(_) if max_bytes == 1 << 20 => {
-                Err(StoreError::Invalid { text: "the command exceeds the limit of 1 MiB" })
+            Ok(command) => {
+                let text = format!(
+                    "refused a command of `{name}` that has {} bytes once it is encoded, instead of at most \
+                     {max_bytes}",
+                    command.len()
+                );
+                warn_throttled(self.node(), LOG_TARGET, "large command", text);
+                let is_default = max_bytes == 1 << 20;
+                Err(if is_default { invalid::COMMAND_ABOVE_DEFAULT } else { invalid::COMMAND_ABOVE_MAXIMUM })
             }
-            Ok(_) => Err(StoreError::Invalid {
-                text: "the command exceeds the `MAX_COMMAND_BYTES` of its state machine",
-            }),
             Err(error) => {
                 let text = format!("cannot encode a command of `{name}`: {error}");
                 warn_throttled(self.node(), LOG_TARGET, "command", text);
-                Err(StoreError::Invalid { text: "the command cannot be encoded: see the node's log" })
+                Err(invalid::UNENCODABLE_COMMAND)
             }
         }
     }
@@ -123,6 +129,18 @@ impl Client {
                 .await?
                 .ok_or(StoreError::NoMajority)
         })
+    }
+
+    /// Returns the id of this node's disk, once it has a replica. That of a blank disk can still change.
+    #[inline(never)]
+    pub(crate) fn disk_id(&self) -> ErasedFuture<'_, Result<u64, StoreError>> {
+        ErasedFuture::new(
+            async move { self.clone().urgent().read_replica(Any, |server| server.disk_id()).await },
+        )
+    }
+
+    pub(crate) fn feeds(&self) -> Arc<Feeds> {
+        extension(&self.node)
     }
 
     /// Performs a linearizable read of the state.

@@ -11,7 +11,7 @@ mod succession;
 mod writes;
 
 use crate::disk_machine::waiters::Waiters;
-use crate::error::StoreError;
+use crate::error::{StoreError, invalid};
 use crate::machine::callers::inbox::Request;
 use crate::machine::loan::LoanSlot;
 use crate::server::Server;
@@ -130,11 +130,10 @@ fn entries(server: &Server, prefix: &str) -> Entries {
 
 fn validate(write: &Write) -> Result<(), StoreError> {
     let value = write.value.as_ref().map_or(0, Bytes::len);
-    let text = match &write.key {
-        key if key.starts_with('\0') => "the key must not start with a NUL character",
-        key if key.len() > KEY_MAX => "the key exceeds the limit of 1 KiB",
-        _ if value > VALUE_MAX => "the value exceeds the limit of 1 MiB",
-        _ => return Ok(()),
-    };
-    Err(StoreError::Invalid { text })
+    match &write.key {
+        key if key.starts_with('\0') => Err(invalid::RESERVED_KEY),
+        key if key.len() > KEY_MAX => Err(invalid::KEY_TOO_LARGE),
+        _ if value > VALUE_MAX => Err(invalid::VALUE_TOO_LARGE),
+        _ => Ok(()),
+    }
 }

@@ -7,7 +7,8 @@
 //! What people read is in `error.rs`, and may be reworded: a client shows an error that it recognizes in the
 //! wording of its own release.
 
-use crate::error::{NOT_APPLIED_PHRASE, STOPPING, StoreError, UNKNOWN_QUERY};
+use crate::error::invalid::{STOPPING, UNKNOWN_QUERY};
+use crate::error::{NOT_APPLIED_PHRASE, StoreError};
 use devts::Error;
 
 /// The write was not applied and never will be.

@@ -4,10 +4,12 @@ use super::engine::CommandName;
 use super::position::FilePosition;
 use crate::machine::At;
 use crate::machine::envelope::Envelope;
+use crate::machine::events::collector::Collector;
 use crate::machine::samples::starts_period;
 use crate::triage::{Suspect, Triage};
 use bytes::Bytes;
 use std::borrow::Cow;
+use std::sync::Arc;
 use std::time::Duration;
 
 struct Command<'a> {
@@ -63,10 +65,10 @@ impl<'a> Batch<'a> {
         self.commands.iter().map(|command| command.id)
     }
 
-    pub(super) fn commands(&self) -> impl Iterator<Item = (&[u8], At)> {
-        self.commands
-            .iter()
-            .map(|Command { id, index, time, encoded }| (&**encoded, At::without_timers(*index, *time, *id)))
+    pub(super) fn commands(&self, collector: Option<&Arc<Collector>>) -> impl Iterator<Item = (&[u8], At)> {
+        self.commands.iter().map(move |Command { id, index, time, encoded }| {
+            (&**encoded, At::without_timers(*index, *time, *id).with_collector(collector))
+        })
     }
 
     fn only_command(&self) -> Option<Suspect<'_>> {

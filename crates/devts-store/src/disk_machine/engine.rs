@@ -8,6 +8,7 @@ use super::position::FilePosition;
 use super::scan::{Scan, add_to_digest};
 use super::snapshot::Snapshot;
 use crate::machine::erased::AnyReply;
+use crate::machine::events::collector::Collector;
 use crate::machine::format::{catch, guard, panicked};
 use crate::raft::placement::InitialFiles;
 use crate::storage::activity::Activity;
@@ -28,6 +29,9 @@ const TRIAL: DiskId = 0;
 
 const INCOMPLETE_INSTALL: &str = "`install` has returned `Ok` although it has not received the whole snapshot. It \
     must iterate to the end, and return any error";
+
+const ERROR_FOR_COMMAND: &str =
+    "Any error of `apply` stops the node, so refuse an invalid command in its reply";
 
 /// The result of an operation. An error means that the machine is unusable, and stops the node.
 pub(crate) type Outcome<T> = Result<T, String>;
@@ -174,11 +178,12 @@ impl Engine {
         entries: &[(u64, Bytes)],
         period: Option<Duration>,
         triage: &Triage,
+        collector: Option<&Arc<Collector>>,
     ) -> Outcome<Result<AppliedBatch, NoSpace>> {
         let is_isolated = entries.first().is_some_and(|(index, _)| self.isolated.contains(index));
         let entries = if is_isolated { &entries[..1] } else { entries };
         let batch = Batch::cut(entries, self.files.applied, period, triage)?;
-        let apply = || catch(|| self.machine.apply(&mut batch.commands(), &batch.position.encode()));
+        let apply = || catch(|| self.machine.apply(&mut batch.commands(collector), &batch.position.encode()));
         let replies = match batch.traced(triage, apply) {
             Ok(Ok(replies)) => replies,
             Ok(Err(error)) if is_disk_full(&error) => {
@@ -192,7 +197,10 @@ impl Engine {
             Ok(Err(error)) if error.downcast_ref::<Undecodable>().is_some() => {
                 return Err(failed("apply")(error));
             }
-            Ok(Err(error)) => return Err(batch.explain_failure(&failed("apply")(error), triage)),
+            Ok(Err(error)) => {
+                let why = format!("{}. {ERROR_FOR_COMMAND}", failed("apply")(error));
+                return Err(batch.explain_failure(&why, triage));
+            }
             Err(message) => return Err(batch.explain_failure(&panicked(&message), triage)),
         };
         let ids = batch.ids();

@@ -33,6 +33,9 @@ use std::fmt;
 /// [`StoreHandle::barrier`], and then use your own connection to the engine. `docs/disk-machines.md` has a
 /// complete program. For a state that fits into memory, a [`Machine`] is simpler.
 ///
+/// **Read nothing from the engine before a first `barrier` has succeeded,** even where stale data is
+/// acceptable. Joining does not wait for the data, so the files of a replaced instance are still empty then.
+///
 /// The methods run on a blocking thread, one at a time. A slow one delays later commands, but no heartbeats.
 /// A leader whose machine hangs hands over to a peer that is well, once it is a minute behind or refuses
 /// further commands.
@@ -105,7 +108,8 @@ pub trait DiskMachine: Send + 'static {
     /// effects when this returns, but no fsync is needed.
     ///
     /// The effects may depend only on the state, the commands and their [`At`], which supplies the time and
-    /// random numbers but no timers. Each node divides the commands into batches differently.
+    /// random numbers and [announces events](At::announce), but has no timers. Each node divides the commands
+    /// into batches differently.
     fn apply(&mut self, batch: Vec<(Self::Command, At)>, position: &[u8]) -> Result<Vec<Self::Reply>>;
 
     /// Makes everything that has been applied durable.

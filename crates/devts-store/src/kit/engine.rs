@@ -6,6 +6,7 @@ use crate::disk_machine::snapshot::Snapshot;
 use crate::disk_machine::{DiskMachine, erased};
 use crate::machine::At;
 use crate::machine::digest::Digest;
+use crate::machine::events::collector::{Collector, describe};
 use crate::machine::format::encode;
 use bytes::Bytes;
 use devts::rt::Disk;
@@ -13,6 +14,7 @@ use devts::sim::host::Rng;
 use devts::{Error, Result};
 use std::any::Any;
 use std::fmt::Debug;
+use std::iter::zip;
 use std::sync::Arc;
 
 /// Opens the files of one instance. It must outlive the machine, because it may own a temporary directory.
@@ -57,7 +59,7 @@ impl<S: Any + Debug + Send + PartialEq> State for S {
     }
 }
 
-/// A [`DiskMachine`] with encoded commands and formatted replies.
+/// A [`DiskMachine`] with encoded commands. Each reply is formatted together with the command's events.
 pub(super) trait Engine: Send {
     fn applied(&mut self) -> Result<Option<Vec<u8>>>;
     fn apply(&mut self, batch: Vec<(Bytes, At)>, position: &[u8]) -> Result<Vec<String>>;
@@ -86,12 +88,16 @@ impl<D: DiskMachine, S: State, F: Fn(&mut D) -> Result<S> + Send + Sync> Engine 
 
     fn apply(&mut self, batch: Vec<(Bytes, At)>, position: &[u8]) -> Result<Vec<String>> {
         let len = batch.len();
-        let mut commands = batch.iter().map(|(command, at)| (&command[..], at.clone()));
+        let collectors = Vec::from_iter(batch.iter().map(|_| Collector::of_everything()));
+        let mut commands = zip(&batch, &collectors)
+            .map(|((command, at), collector)| (&command[..], at.clone().with_collector(Some(collector))));
         let replies = erased::AnyDiskMachine::apply(&mut self.machine, &mut commands, position)?;
         if replies.len() != len {
             return Err(Rule::REPLIES.broken(format!("{len} commands have {} replies", replies.len())));
         }
-        Ok(replies.iter().map(|reply| format!("{reply:?}")).collect())
+        zip(&replies, &collectors)
+            .map(|(reply, collector)| Ok(describe(reply, &collector.take().map_err(Error::msg)?)))
+            .collect()
     }
 
     fn sync(&mut self) -> Result {

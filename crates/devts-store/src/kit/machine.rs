@@ -11,7 +11,9 @@ use crate::disk_machine::snapshot::Snapshot;
 use crate::machine::At;
 use devts::sim::host::Rng;
 use devts::sim::{self, Shared};
-use devts::{Error, Result};
+use devts::{Error, Event, Result};
+use serde::{Deserialize, Serialize};
+use std::iter::zip;
 use std::sync::{Arc, OnceLock};
 
 pub(super) const NODES: usize = 3;
@@ -61,6 +63,11 @@ impl Testbed {
     }
 }
 
+/// Each command announces the version that it has produced.
+#[derive(Clone, Serialize, Deserialize, Event)]
+#[event("test-kit.produced")]
+pub(super) struct Produced(pub(super) usize);
+
 /// The access of one process to the replica on its host.
 pub(super) struct Checked {
     testbed: Arc<Testbed>,
@@ -106,7 +113,11 @@ impl DiskMachine for Checked {
     }
 
     fn apply(&mut self, batch: Vec<(Command, At)>, position: &[u8]) -> Result<Vec<usize>> {
-        self.with("in `apply`", |replica, reference| replica.apply(reference, batch, position))
+        let contexts = Vec::from_iter(batch.iter().map(|(_, at)| at.clone()));
+        let versions =
+            self.with("in `apply`", |replica, reference| replica.apply(reference, batch, position))?;
+        zip(contexts, &versions).for_each(|(at, version)| at.announce("", || Produced(*version)));
+        Ok(versions)
     }
 
     fn sync(&mut self) -> Result {

@@ -3,7 +3,7 @@
 //!
 //! Each random seed runs three nodes and their clients through power losses, kills, full disks, partitions,
 //! interrupted installs, deleted files and a replaced instance. A reference instance of the same machine
-//! applies the same commands one at a time, without faults. Every reply and every state must equal that of
+//! applies the same commands one at a time, without faults. Every reply, event and state must equal that of
 //! the reference, so the kit finds mistakes in storage and replication, but not in what a command computes.
 //!
 //! ```
@@ -35,6 +35,7 @@ mod reference;
 mod replica;
 mod report;
 mod scenario;
+mod subscriber;
 
 use crate::disk_machine::DiskMachine;
 use devts::rt::Disk;

@@ -106,7 +106,7 @@ impl Reference {
         let Some((reply, step)) = pairs.find(|(reply, step)| **reply != step.reply) else { return Ok(()) };
         self.check_determinism()?;
         let difference = contrast(reply, &step.reply);
-        Err(rule.broken(format!("a reply in a batch of {} is wrong{difference}", replies.len())))
+        Err(rule.broken(format!("a reply or an event in a batch of {} is wrong{difference}", replies.len())))
     }
 
     /// Blames `rule` unless installing `records` on a new instance results in the state of `version`.

@@ -23,9 +23,10 @@ impl Rule {
         Rule("`snapshot_to_compare` yields the same records after the same commands");
     pub(super) const RETRY: Rule = Rule("a call that fails with `StorageFull` has no effect");
     pub(super) const NO_ERROR: Rule = Rule("the machine works while its disk does");
-    /// This rule and the next two are the duties of the store, not of the machine.
+    /// This rule and the next three are the duties of the store, not of the machine.
     pub(super) const LINEARIZABLE: Rule = Rule("the store is linearizable");
     pub(super) const ORDERED: Rule = Rule("the commands of a node are applied in the order of their calls");
+    pub(super) const ANNOUNCED: Rule = Rule("a subscriber gets each event once, or `Lagged`");
     pub(super) const RUNNING: Rule = Rule("a node stops only after a fault");
 
     pub(super) const ALL: &[Rule] = &[
@@ -44,6 +45,7 @@ impl Rule {
         Rule::NO_ERROR,
         Rule::LINEARIZABLE,
         Rule::ORDERED,
+        Rule::ANNOUNCED,
         Rule::RUNNING,
     ];
 

@@ -5,13 +5,14 @@ use super::engine::Subject;
 use super::faults::Injector;
 use super::machine::{Checked, Host, NODES, Node, Run, Testbed};
 use super::report::{Coverage, Rule};
+use super::subscriber::keep_subscribed;
 use crate::api::node::Store;
 use devts::Result;
 use devts::errors::JoinError;
 use devts::sim::host::Rng;
 use devts::sim::{self, Faults, Sim};
 use futures_util::TryFutureExt;
-use futures_util::future::{select, try_join_all};
+use futures_util::future::{select, try_join, try_join_all};
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
@@ -74,7 +75,8 @@ fn supervise(run: &Run, testbed: Arc<Testbed>) {
 async fn workload(run: Run, testbed: Arc<Testbed>) -> Result {
     let clients = Clients::new(run.clone(), testbed.clone());
     let injector = Injector { run: &run, testbed: &testbed, clients: &clients };
-    let load = try_join_all((0..NODES).map(|node| clients.keep_busy(node))).map_ok(drop);
+    let use_node = |node| try_join(clients.keep_busy(node), keep_subscribed(&run, &testbed, node));
+    let load = try_join_all((0..NODES).map(use_node)).map_ok(drop);
     select(pin!(injector.inject_all()), pin!(load)).await.factor_first().0?;
     clients.check_refusals();
     clients.check_order();

@@ -1,6 +1,6 @@
 //! `Grant`: the value that represents a lease in the replicated map.
 
-use crate::error::StoreError;
+use crate::error::{StoreError, invalid};
 use crate::storage::map::{Precondition, Versioned, Write};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -42,9 +42,7 @@ pub(crate) struct Grant {
 impl Grant {
     /// Decodes a grant. An undecodable value is an error, and must never be mistaken for a free lease.
     pub(crate) fn read(value: &Versioned) -> std::result::Result<Grant, StoreError> {
-        let text = "the lease was written by a newer version of devts: upgrade this node";
-        let (grant, rest) =
-            postcard::take_from_bytes(&value.value).map_err(|_| StoreError::Invalid { text })?;
+        let (grant, rest) = postcard::take_from_bytes(&value.value).map_err(|_| invalid::NEWER_LEASE)?;
         Ok(Grant { plan: postcard::from_bytes(rest).unwrap_or_default(), ..grant })
     }
 

@@ -6,7 +6,7 @@
 use super::lineup::Lineup;
 use super::runs::{CurrentRun, RunOutcome, Runs, secs};
 use crate::compat::ledger::{self as format, PREFIX};
-use crate::error::StoreError;
+use crate::error::{StoreError, invalid};
 use crate::storage::map::{LEASES, Map, Versioned, Write};
 use crate::support::logging::log_line;
 use bytes::Bytes;
@@ -61,11 +61,10 @@ pub(crate) fn delete(map: &Map, name: &str) -> Option<Write> {
 impl Ledger {
     /// Decodes a ledger. An unknown format is an error, so that it is never overwritten.
     pub(crate) fn decode(value: &Versioned) -> Result<Ledger, StoreError> {
-        let text = "the runs of this schedule were recorded by a newer version of devts: upgrade this node";
-        let (ledger, rest) = format::decode(&value.value).ok_or(StoreError::Invalid { text })?;
+        let (ledger, rest) = format::decode(&value.value).ok_or(invalid::NEWER_RUNS)?;
         let lineup = match rest {
             [] => Lineup::default(),
-            _ => postcard::from_bytes(rest).map_err(|_| StoreError::Invalid { text })?,
+            _ => postcard::from_bytes(rest).map_err(|_| invalid::NEWER_RUNS)?,
         };
         Ok(Ledger { version: value.version, lineup, ..ledger })
     }

@@ -4,6 +4,8 @@
 use super::Machine;
 use super::digest::Digest;
 use super::erased::{AnyReply, downcast_state};
+use super::events::announcer::Audit;
+use super::events::collector::{Collected, Collector, describe};
 use super::replay::{DecodedMachine, Effects, Input};
 use super::timers::PendingTimers;
 use crate::error::StoreError;
@@ -18,8 +20,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 /// Give it to every node with [`Store::check`](crate::Store::check). Clones share their state. It
 /// verifies that:
 ///
-/// - After each command, every node has the same state, reply and pending timers as a reference instance,
-///   even across restarts. So no timer is lost, and none fires twice.
+/// - After each command, every node has the same state, reply, events and pending timers as a reference
+///   instance, even across restarts. So no timer is lost, and none fires twice.
+/// - A node passes the events of a command to its subscribers at most once, and omits none without `Lagged`.
 /// - Each command is applied at most once, and never after an error that says it was not applied.
 /// - A command or read that starts after another one has completed is ordered after it.
 /// - The commands of one node are applied in the order of their calls, unless one has waited for an upgrade
@@ -53,8 +56,10 @@ struct Record<M> {
     /// The reference instance. It applies each command when the first node does.
     model: M,
     model_timers: PendingTimers,
-    /// A hash of the state, the timers and the reply after each command, by its index.
+    /// A hash of the state, the timers, the reply and the events after each command, by its index.
     results: BTreeMap<u64, u64>,
+    /// The indexes of the commands that have announced an event.
+    announcing: BTreeSet<u64>,
     /// For each command id, the highest index that any caller had seen when the call started.
     seen_at_start: BTreeMap<u64, u64>,
     /// The log index of each applied command, by id.
@@ -82,6 +87,18 @@ impl<M: Machine> Record<M> {
         if !holds {
             self.violation.get_or_insert_with(text);
         }
+    }
+
+    /// Returns the hash for `results`.
+    fn apply_to_model(&mut self, input: &Input<'_>) -> Option<u64> {
+        let collector = Collector::of_everything();
+        let effects = input.apply_to(&mut self.model, &mut self.model_timers, Some(&collector));
+        let Effects { reply, .. } = effects.ok()?;
+        let events = collector.take().unwrap_or_default();
+        if !events.is_empty() {
+            self.announcing.insert(input.index);
+        }
+        Some(result(&self.model, &self.model_timers, &describe(&*reply, &events)))
     }
 
     fn verify_order(&mut self, id: u64, index: u64) {
@@ -130,7 +147,9 @@ pub(crate) trait Verifier: Send + Sync {
     /// The command waits for an upgrade or for space, so later ones may overtake it.
     fn call_stepped_aside(&self, id: u64);
     /// The node has applied a command or a tick.
-    fn applied(&self, input: &Input<'_>, machine: &DecodedMachine, reply: &dyn AnyReply);
+    fn applied(&self, input: &Input<'_>, machine: &DecodedMachine, reply: &dyn AnyReply, events: &Collected);
+    /// Returns the audit for the subscribers of one process of a node.
+    fn audit(&self) -> Box<dyn Audit>;
     /// A caller has received its reply, or this error.
     fn call_ended(&self, id: u64, error: Option<&StoreError>);
     /// A read that started when `highest_seen` was the highest index seen has observed the state at `index`.
@@ -158,14 +177,17 @@ impl<M: Machine> Verifier for Check<M> {
         self.lock().places.remove(&id);
     }
 
-    fn applied(&self, input: &Input<'_>, machine: &DecodedMachine, reply: &dyn AnyReply) {
+    fn applied(&self, input: &Input<'_>, machine: &DecodedMachine, reply: &dyn AnyReply, events: &Collected) {
         let Input { id, index, .. } = *input;
+        let events = match events {
+            Ok(events) => events,
+            Err(why) => return self.fail(why),
+        };
         let mut record = self.lock();
-        let result = result(downcast_state::<M>(&*machine.state), &machine.timers, reply);
+        let outputs = describe(reply, events);
+        let result = result(downcast_state::<M>(&*machine.state), &machine.timers, &outputs);
         if !record.results.contains_key(&index) {
-            let Record { model, model_timers, .. } = &mut *record;
-            let Ok(Effects { reply, .. }) = input.apply_to(model, model_timers) else { return };
-            let expected = self::result(model, model_timers, &*reply);
+            let Some(expected) = record.apply_to_model(input) else { return };
             record.results.insert(index, expected);
             let seen_at_start = record.seen_at_start.get(&id).copied();
             let earlier = record.applied_at.insert(id, index);
@@ -183,7 +205,11 @@ impl<M: Machine> Verifier for Check<M> {
             });
         }
         let is_same = record.results[&index] == result;
-        record.verify(is_same, || format!("two nodes differ after command {index}: {reply:?}"));
+        record.verify(is_same, || format!("two nodes differ after command {index}: {outputs}"));
+    }
+
+    fn audit(&self) -> Box<dyn Audit> {
+        Box::new(Subscriber { check: self.clone(), received: 0 })
     }
 
     fn call_ended(&self, id: u64, error: Option<&StoreError>) {
@@ -210,8 +236,31 @@ impl<M: Machine> Verifier for Check<M> {
     }
 }
 
-fn result<M: Machine>(state: &M, timers: &PendingTimers, reply: &dyn AnyReply) -> u64 {
+/// A subscriber to all events of one node.
+struct Subscriber<M: Machine> {
+    check: Check<M>,
+    /// The last command for which it has got events or `Lagged`.
+    received: u64,
+}
+
+impl<M: Machine> Audit for Subscriber<M> {
+    fn on_events(&mut self, index: u64) {
+        let received = std::mem::replace(&mut self.received, index);
+        let mut record = self.check.lock();
+        record.verify(received < index, || format!("a node has repeated the events of command {index}"));
+        let missed = record.announcing.range(received + 1..).next().copied().filter(|next| *next < index);
+        if let Some(missed) = missed {
+            record.verify(false, || format!("a node has omitted the events of command {missed} silently"));
+        }
+    }
+
+    fn on_lagged(&mut self, index: u64) {
+        self.received = index;
+    }
+}
+
+fn result<M: Machine>(state: &M, timers: &PendingTimers, outputs: &str) -> u64 {
     let state = postcard::to_allocvec(&Cbor(state)).unwrap_or_default();
     let timers = timers.extend_digest(Digest::default()).content;
-    hash_words(&[hash_bytes(&state), timers, hash_bytes(format!("{reply:?}").as_bytes())])
+    hash_words(&[hash_bytes(&state), timers, hash_bytes(outputs.as_bytes())])
 }

@@ -4,7 +4,7 @@
 
 use super::replay::{DecodedMachine, EncodedState};
 use super::samples::{MIN_INTERVAL, MIN_PERIOD, Sample, Samples, starts_period};
-use crate::error::StoreError;
+use crate::error::{StoreError, invalid};
 use crate::storage::encoded::EncodedMachine;
 use std::time::Duration;
 
@@ -177,7 +177,7 @@ impl Compaction {
     /// Returns the error for new commands, if the state currently accepts only commands that free up space.
     pub(crate) fn refusal(&self, encoded: &EncodedMachine) -> Option<StoreError> {
         if self.has_failed {
-            return Some(StoreError::Invalid { text: "the state cannot be stored: see the node's log" });
+            return Some(invalid::UNSTORABLE_STATE);
         }
         if encoded.state_len() > self.max_bytes {
             return Some(StoreError::Full);

@@ -10,6 +10,7 @@ pub(crate) mod compaction;
 pub(crate) mod digest;
 pub(crate) mod envelope;
 pub(crate) mod erased;
+pub(crate) mod events;
 pub(crate) mod fields;
 mod filter;
 pub(crate) mod format;
@@ -27,10 +28,12 @@ pub(crate) mod vocabulary;
 
 use crate::support::hash::{hash_bytes, hash_words};
 use devts::Cluster;
+use events::collector::Collector;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::any::TypeId;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 use timers::{PendingTimers, Refusals};
 
@@ -38,8 +41,8 @@ use timers::{PendingTimers, Refusals};
 ///
 /// Every node applies the same commands in the same order. Add it with
 /// [`Store::machine`](crate::Store::machine), change it with [`StoreHandle::apply`], and query it with
-/// [`StoreHandle::read`](super::StoreHandle::read). A command can also schedule later commands, with
-/// [`At::timers`].
+/// [`StoreHandle::read`](super::StoreHandle::read). A command can also [announce events](At::announce), and
+/// schedule later commands with [`At::timers`].
 ///
 /// # Examples
 ///
@@ -112,8 +115,11 @@ use timers::{PendingTimers, Refusals};
 ///
 /// A new command waits until every running node can decode it.
 ///
-/// A command is *new* until it has been applied once, or until all nodes have run with it for five minutes. A
-/// node that is down may return with the previous binary, so a new command waits for it too. `apply` then
+/// This concerns only upgrades: the commands that all nodes know at the first start of a store work as soon
+/// as it has a quorum. A command that a later release adds is *new* until it has been applied once, or until
+/// all nodes have run with it for five minutes.
+///
+/// A node that is down may return with the previous binary, so a new command waits for it too. `apply` then
 /// returns `Unresponsive`, timers are held back, and the log names the node. The wait for a voter lasts until
 /// it is back or replaced. A node that does not vote is awaited for a minute after a failure, and for 10 s
 /// after a graceful stop. All other commands keep working while a minority of the voters is down.
@@ -241,6 +247,9 @@ pub struct At {
     pub(crate) command_type: Option<TypeId>,
     /// The hashes of the keys that the command has marked as changed.
     changed: Vec<u64>,
+    /// `None` if no event of the command is wanted.
+    pub(crate) collector: Option<Arc<Collector>>,
+    pub(crate) is_for_unit_test: bool,
 }
 
 impl fmt::Debug for At {
@@ -279,13 +288,18 @@ impl At {
     /// assert_eq!(seen.apply((), &mut At::new(2, Duration::from_secs(65))), Duration::from_secs(5));
     /// ```
     pub fn new(index: u64, time: Duration) -> At {
-        At::seeded(index, time, index)
+        let collector = Some(Collector::of_everything());
+        At { collector, is_for_unit_test: true, ..At::seeded(index, time, index) }
     }
 
     /// Creates the context for a disk machine. `At` is not the command type of any machine, so [`At::timers`]
     /// panics instead of accepting a timer that would never fire.
     pub(crate) fn without_timers(index: u64, time: Duration, random: u64) -> At {
         At { command_type: Some(TypeId::of::<At>()), ..At::seeded(index, time, random) }
+    }
+
+    pub(crate) fn with_collector(self, collector: Option<&Arc<Collector>>) -> At {
+        At { collector: collector.cloned(), ..self }
     }
 
     fn seeded(index: u64, time: Duration, random: u64) -> At {
@@ -298,6 +312,8 @@ impl At {
             refusals: Refusals::default(),
             command_type: None,
             changed: Vec::new(),
+            collector: None,
+            is_for_unit_test: false,
         }
     }
 

@@ -5,6 +5,7 @@ use super::At;
 use super::digest::Digest;
 use super::envelope::Envelope;
 use super::erased::{AnyMachine, AnyReply, MachineType};
+use super::events::collector::Collector;
 use super::fields::{FieldSet, FieldUsage};
 use super::filter::Field;
 use super::format::{catch, guard, panicked};
@@ -20,6 +21,7 @@ use crate::triage::{Suspect, Triage};
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A decoded state machine.
@@ -67,13 +69,15 @@ impl Input<'_> {
         &self,
         state: &mut dyn AnyMachine,
         timers: &mut PendingTimers,
+        collector: Option<&Arc<Collector>>,
     ) -> Result<Effects, String> {
         // A skipped tick still removes its timer, or the next tick would fail in the same way.
         let fired = self.command.is_none().then(|| timers.take_due(self.time)).flatten();
         let Some(command) = self.command.as_deref().or(fired.as_deref()).filter(|_| !self.is_skipped) else {
             return Ok(Effects { reply: Box::new(()), refusals: Refusals::default(), changed: Vec::new() });
         };
-        let mut at = At { timers: std::mem::take(timers), ..At::seeded(self.index, self.time, self.id) };
+        let mut at = At::seeded(self.index, self.time, self.id).with_collector(collector);
+        at.timers = std::mem::take(timers);
         let reply = state.apply_encoded(command, &mut at);
         *timers = at.timers;
         Ok(Effects { reply: reply?, refusals: at.refusals, changed: at.changed })
@@ -195,7 +199,7 @@ impl DecodedMachine {
             if index > until {
                 break;
             }
-            self.apply(index, &value, triage)?;
+            self.apply(index, &value, triage, None)?;
             scratch.activity.add(value.len());
         }
         Ok(())
@@ -233,6 +237,7 @@ impl DecodedMachine {
         index: u64,
         value: &'a [u8],
         triage: &Triage,
+        collector: Option<&Arc<Collector>>,
     ) -> Result<(Input<'a>, Effects), String> {
         const RESUMES: &str =
             "The store resumes at this command once the node runs a binary that can apply it";
@@ -245,7 +250,7 @@ impl DecodedMachine {
         let of_timer = input.command.is_none().then(first_timer).flatten();
         let command = input.command.as_deref().or(of_timer.as_deref()).unwrap_or_default();
         let suspect = Suspect { id: input.id, index, command };
-        let mut apply = || catch(|| input.apply_to(&mut *self.state, &mut self.timers));
+        let mut apply = || catch(|| input.apply_to(&mut *self.state, &mut self.timers, collector));
         let is_traced = triage.trace.isolates(index) && !input.is_skipped;
         match if is_traced { triage.apply_traced(suspect, apply) } else { apply() } {
             Ok(Ok(effects)) => Ok((input, effects)),

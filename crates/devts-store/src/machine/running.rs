@@ -1,9 +1,11 @@
-//! The running state machine of a node: it applies committed commands, and notifies callers and observers.
+//! The running state machine of a node: it applies committed commands, and notifies callers, observers and
+//! subscribers.
 
 use super::callers::Callers;
 use super::check::Verifier;
 use super::compaction::{Compaction, NextCompaction, can_encode_in_turn};
 use super::erased::{AnyMachine, MachineType};
+use super::events::announcer::Announcer;
 use super::format::catch;
 use super::observers::{Observer, Observers, Scope};
 use super::replay::{Compacted, DecodedMachine, Effects, compact, not_reproduced};
@@ -48,6 +50,7 @@ pub(crate) struct RunningMachine {
     /// The schema fingerprints of the commands and of the state.
     fingerprints: [u64; 2],
     pub(crate) callers: Callers,
+    pub(crate) announcer: Announcer,
     observers: Observers,
     /// The highest log index that local readers and observers have seen.
     observed_index: u64,
@@ -93,6 +96,7 @@ impl RunningMachine {
             compacting: Busy::default(),
             fingerprints: (machine_type.schemas)().map(|schema| hash_bytes(schema.as_bytes())),
             callers: Callers::default(),
+            announcer: Announcer::default(),
             observers: Observers::default(),
             observed_index: 0,
             refused_timers: 0,
@@ -149,6 +153,7 @@ impl RunningMachine {
     }
 
     pub(crate) fn set_verifier(&mut self, verifier: Arc<dyn Verifier>) {
+        self.announcer.audit = Some(verifier.audit());
         self.callers.check = Some(verifier);
     }
 
@@ -183,6 +188,7 @@ impl RunningMachine {
     pub(crate) fn forget_history(&mut self) {
         self.observed_index = 0;
         self.observers.on_history_replaced();
+        self.announcer.forget_history();
     }
 
     /// Runs an applied log entry on the state machine, if it is a command. Fails if this binary cannot apply
@@ -195,11 +201,14 @@ impl RunningMachine {
     ) -> Result<(), String> {
         let Effect::Command(payload) = &applied.effect else { return Ok(()) };
         let before = self.running.time;
+        let collector = self.announcer.collector();
         let (input, Effects { reply, refusals, changed }) =
-            self.running.apply(applied.position.index, payload, &self.triage)?;
-        if let Some(check) = self.verifier() {
-            check.applied(&input, &self.running, &*reply);
+            self.running.apply(applied.position.index, payload, &self.triage, collector.as_ref())?;
+        let collected = collector.map(|collector| collector.take());
+        if let Some((check, collected)) = self.verifier().zip(collected.as_ref()) {
+            check.applied(&input, &self.running, &*reply, collected);
         }
+        self.announcer.on_applied(input.index, collected, node);
         if let Some(error) = refusals.last {
             self.refused_timers += refusals.count;
             let text = format!("command {} of `{}`: {error}", input.index, self.machine_type.name);

@@ -6,7 +6,7 @@
 use super::erased::MachineType;
 use super::fields::FieldSet;
 use super::replay::{Compacted, EncodedState, compact, not_reproduced, to_base};
-use crate::error::StoreError;
+use crate::error::{StoreError, invalid};
 use crate::storage::encoded::EncodedMachine;
 use crate::storage::scratch::Scratch;
 use crate::support::logging::warn_throttled;
@@ -46,7 +46,7 @@ impl ServedState {
             let (base, _) = base.await.map_err(|why| {
                 let text = format!("cannot back up the state of `{}`: {why}", machine_type.name);
                 warn_throttled(node, LOG_TARGET, "backup", text);
-                StoreError::Invalid { text: "the state cannot be stored: see the node's log" }
+                invalid::UNSTORABLE_STATE
             })?;
             encoded.replace_base(base);
             return Ok(());

@@ -2,7 +2,8 @@
 //! caller.
 
 use crate::compat::frozen_texts;
-use crate::error::{STOPPING, StoreError, UNKNOWN_QUERY};
+use crate::error::StoreError;
+use crate::error::invalid::{STOPPING, UNKNOWN_QUERY};
 use devts::NodeId;
 use devts::errors::RequestError;
 

@@ -7,7 +7,8 @@ use super::route::Effect;
 use super::serving::{client_of_sender, serve};
 use crate::client::Client;
 use crate::compat::frozen_texts;
-use crate::error::{StoreError, UNKNOWN_QUERY};
+use crate::error::StoreError;
+use crate::error::invalid::{OTHER_MACHINE, UNKNOWN_QUERY};
 use crate::machine::erased::MachineType;
 use crate::server::context::Cx;
 use bytes::Bytes;
@@ -48,7 +49,7 @@ impl MachineRequest {
 
     async fn execute(self, machine_type: MachineType, store: &Client) -> Result<Vec<u8>, StoreError> {
         if machine_type.is_none() || self.name != machine_type.name {
-            return Err(StoreError::Invalid { text: "the store does not run this state machine" });
+            return Err(OTHER_MACHINE);
         }
         if !self.is_command {
             let time = store.time().await?;

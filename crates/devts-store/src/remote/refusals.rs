@@ -1,6 +1,7 @@
 //! Admits or refuses the remote writes that reach a node while it stops.
 
-use crate::error::{STOPPING, StoreError};
+use crate::error::StoreError;
+use crate::error::invalid::STOPPING;
 use crate::server::context::Cx;
 use devts::Member;
 use devts::operations::StopGuard;

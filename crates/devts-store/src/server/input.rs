@@ -33,6 +33,7 @@ impl Server {
         self.observe_time(cx);
         self.review_machine(cx);
         self.review_reads(cx);
+        self.review_subscribers(cx);
         self.as_member(cx, |member, common, cx| {
             member.maintain_scratch(common, cx)?;
             member.advance(common, cx)?;

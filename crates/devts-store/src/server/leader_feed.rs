@@ -83,6 +83,7 @@ impl Member {
         };
         let node = self.leader(cx.id()).filter(|_| works)?;
         let member = cx.view().member(node)?.clone();
-        Some(Leader { member, is_local, zone: self.known.members.zone(disk).map(String::from), term })
+        let zone = self.known.members.zone(disk).map(String::from);
+        Some(Leader { member, is_local, zone, term, disk })
     }
 }

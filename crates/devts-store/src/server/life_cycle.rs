@@ -61,6 +61,7 @@ impl Server {
                 return Err(Error::msg(with_store_name(cx, text)));
             }
             self.common.leader_feed = LeaderFeed::of(cx);
+            self.common.machine.announcer.attach(cx);
             // The id of a new disk depends on the machine's files, so they are opened first.
             let Common { host, directory, machine, .. } = &mut self.common;
             machine.triage.skips.request(cx.skipped_commands());
@@ -191,8 +192,9 @@ impl Server {
                 self.reopen_after(REOPEN_DELAY, cx);
             }
             Fault::Halt(why) => {
-                self.close(Closure::Halted, cx);
+                // In this order, so that a caller that gets `Stopped` finds the node failed.
                 cx.stop_with_error(with_store_name(cx, why));
+                self.close(Closure::Halted, cx);
             }
             Fault::Diverged(why) => {
                 self.close(Closure::Halted, cx);

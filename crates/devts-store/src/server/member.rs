@@ -138,7 +138,7 @@ impl Member {
     pub(super) fn replace_state(&mut self, loaded: DecodedMachine, common: &mut Common, cx: &Cx) {
         self.state_epoch = Epoch::default();
         common.machine.replace_state(loaded, cx);
-        common.host.on_map_replaced(&self.replica, cx.now());
+        common.host.on_map_replaced(&self.replica, &mut common.machine, cx.now());
     }
 
     /// Awaits `future` in a task, then runs `turn` with its output, unless this member is gone by then.

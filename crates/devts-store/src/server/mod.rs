@@ -131,6 +131,10 @@ impl Server {
         store_id(self.phase.replica()?.founders())
     }
 
+    pub(crate) fn disk_id(&self) -> u64 {
+        self.phase.known().me
+    }
+
     /// Returns the map, if the entry at `index` has been applied.
     pub(crate) fn map_at(&self, index: u64) -> Option<&Map> {
         let replica = self.phase.replica()?;

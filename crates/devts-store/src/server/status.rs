@@ -161,6 +161,7 @@ impl Server {
         );
         self.publish_availability(cx);
         self.publish_comparison_gauges(cx);
+        self.count_subscribers(cx);
         self.common.latencies.publish(cx);
         if let Some(map) = self.map_at(0) {
             report_map_usage(map, cx);

@@ -14,7 +14,7 @@ use super::common::Common;
 use super::context::Cx;
 use super::election::adapt_timeout;
 use super::member::Member;
-use crate::error::StoreError;
+use crate::error::{StoreError, invalid};
 use crate::storage::record::DiskId;
 use crate::support::logging::log_line;
 use devts::__private::health::State;
@@ -162,15 +162,14 @@ impl Member {
     }
 
     fn outcome_without_request(&self, common: &Common, cx: &Cx) -> Option<Attempt> {
-        let invalid = |text| Some(Attempt::Failed(StoreError::Invalid { text }));
         if self.serves_as_leader() && self.succession.is_none() {
             Some(Attempt::Leads)
         } else if !cx.may_vote() {
-            invalid("this node is a non-voter, and must not lead")
+            Some(Attempt::Failed(invalid::NON_VOTER))
         } else if !self.replica.is_voter(self.known.me) {
-            invalid("this node is a spare, so choose one of the voters to lead")
+            Some(Attempt::Failed(invalid::SPARE))
         } else if cx.is_draining() {
-            invalid("this node is about to stop")
+            Some(Attempt::Failed(invalid::DRAINING))
         } else {
             let is_fit =
                 self.health.state() == State::Well && self.may_succeed(self.replica.term(), common, cx.now());

@@ -20,6 +20,8 @@ pub struct Leader {
     pub zone: Option<String>,
     /// The Raft term. It grows with each election, but can go back in a restore or a recovery.
     pub term: u64,
+    /// The leader's [`disk_id`](crate::StoreHandle::disk_id). Unlike its node id, it survives restarts.
+    pub disk: u64,
 }
 
 #[derive(Debug, Default)]

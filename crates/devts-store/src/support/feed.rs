@@ -1,5 +1,6 @@
 //! Fans items out to the listeners of a node. Each listener has its own [`Feed`], filtered by a key prefix.
 
+use devts::__private::{buffered_weight, clear_buffer};
 use devts::toolkit::FeedSender;
 use devts::{Cluster, Feed};
 use std::collections::BTreeMap;
@@ -32,44 +33,80 @@ impl<T: Clone + Send + 'static> Listeners<T> {
     }
 
     /// Adds a listener for names that start with `prefix`.
-    pub fn listen(&mut self, prefix: String) -> Feed<T> {
+    pub fn listen(&mut self, prefix: impl Into<Vec<u8>>) -> Feed<T> {
         if self.senders.len() >= self.prune_at {
-            self.senders.retain(|_, sender| sender.subscribers() > 0);
-            self.prune_at = 2 * self.senders.len();
+            self.prune();
         }
         let sender = self.senders.entry(prefix.into()).or_insert_with(|| FeedSender::new(self.bound));
         self.cluster.get().map_or_else(|| sender.subscribe_unattached(), |cluster| sender.subscribe(cluster))
     }
 
+    /// Removes the buffers whose listeners have all been dropped.
+    pub(crate) fn prune(&mut self) {
+        self.senders.retain(|_, sender| sender.subscribers() > 0);
+        self.prune_at = 2 * self.senders.len();
+    }
+
     /// Returns whether any listener receives items with this name.
-    pub fn is_watched(&self, name: &str) -> bool {
-        self.matching(name.as_bytes()).any(|sender| sender.subscribers() > 0)
+    pub fn is_watched(&self, name: impl AsRef<[u8]>) -> bool {
+        self.matching(name.as_ref()).next().is_some()
     }
 
     /// Queues the item for every listener whose prefix matches `name`.
     pub fn notify(&self, name: &str, item: &T, bytes: usize) {
-        for sender in self.matching(name.as_bytes()).filter(|sender| sender.subscribers() > 0) {
+        for (_, sender) in self.matching(name.as_bytes()) {
             sender.send_weighted(item.clone(), bytes);
         }
     }
 
-    /// Returns the senders of all prefixes of `name`, longest first, without visiting every sender.
+    /// Queues one item for each prefix that matches the name of any part. `join` returns that item and its
+    /// size for the matching parts. Returns how many older items the listeners have lost.
+    pub(crate) fn notify_in_groups<'a, P: Copy>(
+        &self,
+        parts: impl Iterator<Item = (&'a [u8], P)>,
+        mut join: impl FnMut(&[P]) -> (T, usize),
+    ) -> u64 {
+        let mut groups = BTreeMap::new();
+        for (name, part) in parts {
+            for (prefix, sender) in self.matching(name) {
+                groups.entry(prefix).or_insert((sender, Vec::new())).1.push(part);
+            }
+        }
+        let send = |(sender, group): (&FeedSender<T>, Vec<P>)| {
+            let (item, bytes) = join(&group);
+            sender.send_weighted(item, bytes)
+        };
+        groups.into_values().map(send).sum()
+    }
+
+    /// Returns all prefixes of `name` that have a listener, longest first, without visiting every sender.
     ///
     /// The prefixes of a name sort at or before it. If the closest key in that direction is not one of them,
     /// all remaining matches are prefixes of the part that this key has in common with the name.
-    fn matching(&self, name: &[u8]) -> impl Iterator<Item = &FeedSender<T>> {
+    fn matching(&self, name: &[u8]) -> impl Iterator<Item = (&[u8], &FeedSender<T>)> {
         let mut end = Included(name);
-        std::iter::from_fn(move || {
+        let prefixes = std::iter::from_fn(move || {
             loop {
                 let (prefix, sender) = self.senders.range::<[u8], _>((Unbounded, end)).next_back()?;
                 let common = prefix.iter().zip(name).take_while(|(left, right)| left == right).count();
                 if common == prefix.len() {
                     end = Excluded(&name[..common]);
-                    return Some(sender);
+                    return Some((&prefix[..], sender));
                 }
                 end = Included(&name[..common]);
             }
-        })
+        });
+        prefixes.filter(|(_, sender)| sender.subscribers() > 0)
+    }
+
+    /// Returns the size of each prefix's unread items.
+    pub(crate) fn buffer_sizes(&self) -> impl Iterator<Item = usize> {
+        self.senders.values().map(buffered_weight)
+    }
+
+    /// Empties the buffers that hold at least `min_bytes`. Returns how many items the listeners have lost.
+    pub(crate) fn clear_buffers(&self, min_bytes: usize) -> u64 {
+        self.senders.values().filter(|sender| buffered_weight(sender) >= min_bytes).map(clear_buffer).sum()
     }
 
     /// Reports a missed item to all listeners, which see it as `Lagged`.

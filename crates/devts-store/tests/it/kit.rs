@@ -2,7 +2,7 @@
 
 use devts::rt::{self, Disk};
 use devts::sim::host::Rng;
-use devts::{Error, Result};
+use devts::{Error, Event, Result};
 use devts_store::{At, DiskMachine, Snapshot, kit};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,6 +14,7 @@ enum Mistake {
     None,
     GlobalCounter,
     IndexOfBatch,
+    EventOfBatch,
     MissingReply,
     StalePosition,
     LazySnapshot,
@@ -24,6 +25,10 @@ enum Mistake {
     RefusedCommand,
     ComparedPosition,
 }
+
+#[derive(Clone, serde::Serialize, serde::Deserialize, Event)]
+#[event("counters.changed")]
+struct Changed(u64);
 
 type Sums = BTreeMap<u8, u64>;
 
@@ -99,6 +104,8 @@ impl DiskMachine for Counters {
                 _ => at.index(),
             };
             let sum = sums.get(key).unwrap_or(&0) + amount;
+            let announced = if self.mistake == Mistake::EventOfBatch { batch.len() as u64 } else { sum };
+            at.announce([*key], || Changed(announced));
             replies.push(if *removes { sums.remove(key) } else { sums.insert(*key, sum) });
         }
         self.store(sums, position)?;
@@ -149,6 +156,8 @@ fn correct_machine_passes_through_every_kind_of_fault() -> Result {
     for situation in [
         "command",
         "read",
+        "event",
+        "`Lagged`",
         "empty batch",
         "batch of several commands",
         "power loss inside `open`",
@@ -180,6 +189,7 @@ fn each_mistake_is_reported_with_its_rule_and_seed() {
     for (mistake, rule) in [
         (Mistake::GlobalCounter, "is deterministic"),
         (Mistake::IndexOfBatch, "batch boundaries"),
+        (Mistake::EventOfBatch, "the event `counters.changed`"),
         (Mistake::MissingReply, "one reply for each command"),
         (Mistake::StalePosition, "`applied` returns the position"),
         (Mistake::LazySnapshot, "unaffected by later calls"),

@@ -117,6 +117,21 @@ impl<T: Clone + Send + 'static> FeedSender<T> {
     }
 }
 
+/// Returns the total weight of the items that some subscriber has yet to read.
+pub fn buffered_weight<T>(sender: &FeedSender<T>) -> usize {
+    sender.ring.bytes()
+}
+
+/// Drops those items, and counts them like [`FeedSender::send`]. Their subscribers get `Lagged`.
+pub fn clear_buffer<T>(sender: &FeedSender<T>) -> u64 {
+    sender.ring.clear()
+}
+
+/// Returns whether feeds should end, because they may be what keeps the server of a stopping process running.
+pub fn are_subscriptions_closed(node: &Cluster) -> bool {
+    node.core.subscriptions_closed.is_set()
+}
+
 impl<T: Clone + Send + 'static> Default for FeedSender<T> {
     fn default() -> FeedSender<T> {
         FeedSender::new(DEFAULT_CAPACITY)

@@ -27,7 +27,7 @@ mod cbor;
 mod detached;
 mod disk;
 mod extension;
-mod feed;
+pub(crate) mod feed;
 mod journal_time;
 mod lazy;
 mod logging;

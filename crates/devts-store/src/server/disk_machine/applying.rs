@@ -4,7 +4,8 @@ use super::Worker;
 use super::space::FullDisk;
 use crate::disk_machine::backlog::Backlog;
 use crate::disk_machine::engine::{AppliedBatch, Engine, NoSpace};
-use crate::error::StoreError;
+use crate::error::invalid;
+use crate::machine::events::collector::Collected;
 use crate::machine::running::RunningMachine;
 use crate::raft::replica::{Applied, Effect, Replica};
 use crate::rules::files::next_base;
@@ -15,7 +16,6 @@ use crate::server::phase::Fault;
 use crate::storage::encoded::BaseState;
 use crate::storage::record::Position;
 use crate::support::logging::log_line;
-use crate::triage::Triage;
 use log::Level;
 use std::time::Duration;
 
@@ -43,8 +43,7 @@ impl Worker {
     pub(in crate::server) fn forget_history(&mut self) {
         self.is_verified = false;
         self.sampler.cancel();
-        self.waiters
-            .fail_all(&StoreError::Invalid { text: "the store is being restored, and gets another id" });
+        self.waiters.fail_all(&invalid::RESTORING);
     }
 
     /// Starts over with the commands in the replica's map.
@@ -85,12 +84,15 @@ impl Worker {
         }
         let applied = self.files.applied;
         self.backlog.remove_until(applied.index);
+        if self.is_verified {
+            machine.announcer.catch_up_to(applied.index); // before any barrier that includes a snapshot
+        }
         self.wake_waiters(member);
         let replica = &member.replica;
         machine.set_time(applied.time);
         let is_paused = self.full_disk.as_ref().is_some_and(|full| cx.now() < full.retry_at);
         if self.jobs.is_idle() && !is_paused && !self.is_gathering(replica, machine, cx) {
-            self.start_next_job(&machine.triage, cx);
+            self.start_next_job(machine, cx);
         }
         Ok(())
     }
@@ -107,7 +109,7 @@ impl Worker {
         expects_more && is_small && !is_awaited() && self.backlog.lag(cx.now()) < GATHERING
     }
 
-    fn start_next_job(&mut self, triage: &Triage, cx: &Cx) {
+    fn start_next_job(&mut self, machine: &RunningMachine, cx: &Cx) {
         // A failed sync would stop the node, so none is attempted on a disk that is known to be full.
         let may_sync = self.files.synced != self.files.applied && self.full_disk.is_none();
         let sync_bytes = self.near_reserve.as_ref().map_or(SYNC_BYTES, |near| near.sync_bytes);
@@ -119,17 +121,10 @@ impl Worker {
                 worker.unsynced_bytes = 0;
                 worker.next_sync = cx.now() + SYNC_INTERVAL;
             });
+        } else if self.should_start_subscribers(&machine.announcer) {
+            self.start_subscribers(cx);
         } else if self.backlog.first().is_some() {
-            let batch = self.backlog.batch();
-            let commands = batch.len();
-            let period = self.sampler.next_period(cx.now());
-            let triage = triage.clone();
-            let apply = move |engine: &mut Engine| engine.apply(&batch, period, &triage);
-            let started = cx.now();
-            self.jobs.run(cx, apply, move |server, cx, applied| {
-                server.on_batch_applied(applied, cx);
-                server.common.record_work(commands, cx.now() - started);
-            });
+            self.start_batch(machine, cx);
         } else {
             self.full_disk = None; // a snapshot may have replaced the commands that did not fit
             if self.is_verified {
@@ -137,16 +132,40 @@ impl Worker {
             }
         }
     }
+
+    fn start_batch(&mut self, machine: &RunningMachine, cx: &Cx) {
+        self.starts.is_batch_next = false;
+        let batch = self.backlog.batch();
+        let commands = batch.len();
+        let period = self.sampler.next_period(cx.now());
+        let triage = machine.triage.clone();
+        let collector = machine.announcer.collector();
+        let apply = move |engine: &mut Engine| {
+            let applied = engine.apply(&batch, period, &triage, collector.as_ref())?;
+            Ok((applied, collector.map(|collector| collector.take())))
+        };
+        let started = cx.now();
+        self.jobs.run(cx, apply, move |server, cx, (applied, events)| {
+            server.on_batch_applied(applied, events, cx);
+            server.common.record_work(commands, cx.now() - started);
+        });
+    }
 }
 
 impl Server {
-    fn on_batch_applied(&mut self, applied: Result<AppliedBatch, NoSpace>, cx: &Cx) {
+    fn on_batch_applied(
+        &mut self,
+        applied: Result<AppliedBatch, NoSpace>,
+        events: Option<Collected>,
+        cx: &Cx,
+    ) {
         let worker = self.common.host.worker();
         match applied {
             Ok(AppliedBatch { replies, bytes, starts_period }) => {
                 worker.full_disk = None;
                 worker.unsynced_bytes += bytes;
                 worker.sample_after_batch(bytes, starts_period, cx);
+                self.common.machine.announcer.on_applied(worker.files.applied.index, events, cx);
                 replies.into_iter().for_each(|(id, reply)| self.common.machine.callers.on_applied(id, reply));
             }
             Err(NoSpace { why, command }) => {

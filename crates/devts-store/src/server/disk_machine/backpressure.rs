@@ -5,7 +5,7 @@
 //! higher one, so when all machines are slow, the log keeps moving for leases and the map.
 
 use super::Worker;
-use crate::error::StoreError;
+use crate::error::{StoreError, invalid};
 use crate::raft::message::{Body, Packet, Refusal};
 use crate::raft::replica::Replica;
 use crate::raft::timer::HEARTBEAT;
@@ -64,9 +64,7 @@ impl Worker {
         } else if is_verified || self.transfer().is_some() {
             StoreError::Busy
         } else if replica.is_some_and(|replica| self.needs_repair(replica)) {
-            StoreError::Invalid {
-                text: "the files of the state machine are missing or outdated: see the node's log",
-            }
+            invalid::MISSING_FILES
         } else {
             StoreError::NoMajority
         }

@@ -41,7 +41,7 @@ type Job = Box<dyn FnOnce(&mut Engine) -> Outcome<Callback<()>> + Send>;
 pub(super) struct Jobs {
     /// `None` once the machine has failed or was closed. Turns never lock it.
     engine: Arc<Mutex<Option<Engine>>>,
-    /// Only transfers and backups wait here. A batch or a sync starts when the machine is idle.
+    /// Only transfers and backups wait here. Any other job starts when the machine is idle.
     waiting: VecDeque<Job>,
     running: Polled<Outcome<(Callback<()>, Files)>>,
     /// Stays set after a failure or a close, so that no further job starts.

@@ -31,6 +31,7 @@ mod reports;
 mod review;
 mod sampling;
 mod space;
+pub(crate) mod subscribers;
 mod transfers;
 pub(crate) mod waiting;
 
@@ -48,6 +49,7 @@ use sampling::Sampler;
 use space::{FullDisk, NearReserve};
 use std::sync::Weak;
 use std::time::Duration;
+use subscribers::Starts;
 use waiting::OwnedWaiters;
 
 /// The state of the turns that drive a disk machine. Like the machine's files, it outlasts the phases.
@@ -68,6 +70,7 @@ pub(super) struct Worker {
     full_disk: Option<FullDisk>,
     near_reserve: Option<NearReserve>,
     waiters: OwnedWaiters,
+    starts: Starts,
     /// When a follower that refuses entries next responds to its leader.
     next_response: Duration,
     /// The files when the node started, if they contained no command.

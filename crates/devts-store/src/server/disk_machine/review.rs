@@ -20,6 +20,7 @@ impl Worker {
         cx: &Cx,
     ) -> Result<(), Fault> {
         self.log_progress(member, cx);
+        self.starts.prune();
         let Some(member) = member else { return Ok(()) };
         self.protect_foreign_files(member, replacement)?;
         self.wake_waiters(member); // a machine without usable files does not advance

@@ -8,7 +8,7 @@ use crate::disk_machine::engine::{Engine, Postponed};
 use crate::disk_machine::image::{Image, ImageReader};
 use crate::disk_machine::spool::Spool;
 use crate::disk_machine::transfer::Transfer;
-use crate::error::StoreError;
+use crate::error::{StoreError, invalid};
 use crate::server::Server;
 use crate::server::common::Directory;
 use crate::server::context::Cx;
@@ -60,7 +60,7 @@ impl Worker {
         let image = pinned.map_err(|Postponed(why)| {
             self.on_failed_snapshot(cx.now());
             warn_throttled(cx, LOG_TARGET, "pin", format!("cannot serve a follower or a backup: {why}"));
-            StoreError::Invalid { text: "the state machine cannot take a snapshot: see the node's log" }
+            invalid::FAILED_SNAPSHOT
         })?;
         if let Err(error) = self.check_export(member, cx) {
             discard(cx, image); // a snapshot has replaced the map or the files in the meantime
@@ -75,11 +75,8 @@ impl Worker {
             return Err(self.timeout_error(Some(member)));
         }
         if !self.has_exportable_files(&member.replica) {
-            let text = "not sending the files of the state machine, because they are ahead of its Raft log: the \
-                        store's directory was put back from an older copy, or the node crashed while it installed \
-                        a snapshot. Start the other nodes. If they are lost, import the files into a new store";
-            warn_throttled(cx, LOG_TARGET, "ahead", text);
-            return Err(StoreError::Invalid { text });
+            warn_throttled(cx, LOG_TARGET, "ahead", invalid::FILES_AHEAD);
+            return Err(invalid::FILES_AHEAD);
         }
         Ok(())
     }

@@ -3,16 +3,13 @@
 use super::Worker;
 use crate::disk_machine::waiters::{Wait, Waiters};
 use crate::error::StoreError;
+use crate::error::invalid::UNDONE;
 use crate::server::Server;
 use crate::server::context::Cx;
 use crate::server::member::Member;
 use crate::storage::gaps;
 use std::ops::{Deref, Range, RangeInclusive};
 use std::sync::Arc;
-
-const UNDONE: StoreError = StoreError::Invalid {
-    text: "a restore or a recovery has undone the command with this index: read the state again from the start",
-};
 
 /// The index of a disk machine's last command, for a caller that needs it to reach a certain one.
 pub(crate) enum Reached {

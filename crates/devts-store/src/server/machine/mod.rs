@@ -9,6 +9,7 @@ pub(super) mod divergence;
 pub(crate) mod polling;
 mod scratch;
 mod skips;
+mod subscribers;
 mod time;
 pub(super) mod timers;
 pub(crate) mod upgrades;

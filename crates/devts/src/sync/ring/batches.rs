@@ -144,6 +144,19 @@ impl<T> Batches<T> {
         self.is_open = true;
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Drops all items. Returns the number of items that subscribers lose.
+    pub(super) fn clear(&mut self) -> u64 {
+        let mut lost = 0;
+        while !self.batches.is_empty() {
+            lost += self.drop_oldest_item();
+        }
+        lost
+    }
+
     /// Drops the oldest item. Returns the number of subscribers that had not taken it.
     fn drop_oldest_item(&mut self) -> u64 {
         let oldest = &mut self.batches[0];

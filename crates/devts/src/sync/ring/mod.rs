@@ -101,6 +101,19 @@ impl<T> FeedRing<T> {
         lock(&self.0).batches.cursors()
     }
 
+    /// Returns the total size of the items that some subscriber has yet to take.
+    pub(crate) fn bytes(&self) -> usize {
+        lock(&self.0).batches.bytes()
+    }
+
+    /// Drops those items, and counts them like [`push`](FeedRing::push).
+    pub(crate) fn clear(&self) -> u64 {
+        let mut shared = lock(&self.0);
+        let lost = shared.batches.clear();
+        unlock(shared);
+        lost
+    }
+
     /// Returns, for each subscriber, the total size of the items that it has yet to take.
     pub(crate) fn unread_bytes(&self) -> Vec<usize> {
         lock(&self.0).batches.unread_bytes()

@@ -1,0 +1,108 @@
+//! `Announcer`: passes the events of each command to the feeds once, and reports every gap.
+//!
+//! A node does not apply each command exactly once. After a disk error it replays some, and a snapshot lets
+//! it leave some out.
+
+use super::collector::{Announcement, Collected, Collector};
+use super::feeds::Feeds;
+use crate::support::logging::warn_throttled;
+use devts::Cluster;
+use devts::toolkit::extension;
+use std::sync::Arc;
+
+const LOG_TARGET: &str = "devts_nodes::store::machine::events";
+
+/// Sees what a subscriber to all events would see.
+pub(crate) trait Audit: Send {
+    fn on_events(&mut self, index: u64);
+    /// `Lagged` has stood in for the commands up to this index.
+    fn on_lagged(&mut self, index: u64);
+}
+
+/// The node's end of the feeds, which end when it is dropped.
+#[derive(Default)]
+pub(crate) struct Announcer {
+    feeds: Arc<Feeds>,
+    /// Invariant: for each command up to this index, subscribers have got its events or a `Lagged`. So a new
+    /// subscriber must not start from an earlier state. It is `None` until the state machine has a state of
+    /// the present store.
+    announced: Option<u64>,
+    pub(crate) audit: Option<Box<dyn Audit>>,
+}
+
+impl Announcer {
+    /// Connects to the feeds that the handles of this node subscribe to.
+    pub(crate) fn attach(&mut self, node: &Cluster) {
+        self.feeds = extension(node);
+    }
+
+    pub(crate) fn feeds(&self) -> &Feeds {
+        &self.feeds
+    }
+
+    /// Returns the collector for the next call of `apply`, unless no event is wanted.
+    pub(crate) fn collector(&self) -> Option<Arc<Collector>> {
+        if self.audit.is_some() {
+            return Some(Collector::of_everything());
+        }
+        (!self.feeds.is_empty()).then(|| Collector::for_subscribers(self.feeds.clone()))
+    }
+
+    /// Returns whether the next events are those of the commands after `index`.
+    pub(crate) fn continues_after(&self, index: u64) -> bool {
+        self.announced == Some(index)
+    }
+
+    /// Called when the state machine has applied further commands, of which `last` is the last.
+    #[inline]
+    pub(crate) fn on_applied(&mut self, last: u64, collected: Option<Collected>, node: &Cluster) {
+        let Some(announced) = self.announced.filter(|announced| *announced < last) else { return };
+        self.announced = Some(last);
+        match collected {
+            None => {}
+            Some(Ok(announcements)) => self.send_after(announced, &announcements, node),
+            Some(Err(why)) => {
+                warn_throttled(node, LOG_TARGET, "event", format!("{why}. Subscribers get `Lagged` instead"));
+                self.report_gap(last);
+            }
+        }
+    }
+
+    /// Reports a gap if the state has got to the command `last` without applying it, as through a snapshot.
+    /// That state must be readable by now.
+    pub(crate) fn catch_up_to(&mut self, last: u64) {
+        if self.announced.is_none_or(|announced| announced < last) {
+            self.announced = Some(last);
+            self.report_gap(last);
+        }
+    }
+
+    /// Called when the disk was replaced. The next state may be that of another store, with lower indexes.
+    pub(crate) fn forget_history(&mut self) {
+        self.announced = None;
+    }
+
+    fn send_after(&mut self, announced: u64, announcements: &[Announcement], node: &Cluster) {
+        let commands = announcements.chunk_by(|left, right| left.index == right.index);
+        let mut lost = 0;
+        for command in commands.filter(|command| command[0].index > announced) {
+            lost += self.feeds.send(command);
+            self.audit.iter_mut().for_each(|audit| audit.on_events(command[0].index));
+        }
+        if lost > 0 {
+            let text = "times that a subscriber has missed the events of a command because it was too slow";
+            node.increment_counter("devts_store_subscribers_lagged_total", text, lost);
+        }
+    }
+
+    fn report_gap(&mut self, until: u64) {
+        self.feeds.skip();
+        self.audit.iter_mut().for_each(|audit| audit.on_lagged(until));
+    }
+}
+
+impl Drop for Announcer {
+    fn drop(&mut self) {
+        self.feeds.close();
+    }
+}
