@@ -1,8 +1,7 @@
 //! The disk machine that the recipes extend. Its files are in memory, because no test restarts it.
 
 use crate::cluster;
-use crate::expiry::{Command, DEADLINES, ENTRIES, execute, insert};
-use crate::waiters::Waiters;
+use crate::expiry::{CLOCK, Command, DEADLINES, ENTRIES, execute, insert};
 use devts::{Result, sim};
 use devts_store::{At, DiskMachine, OnDisk, Snapshot, StoreHandle};
 use redb::backends::InMemoryBackend;
@@ -11,10 +10,15 @@ use std::sync::Arc;
 
 const POSITION: TableDefinition<(), &[u8]> = TableDefinition::new("position");
 
+#[derive(serde::Serialize, serde::Deserialize)]
+enum Record<'a> {
+    Clock(&'a [u8]),
+    Entry { key: &'a str, value: &'a str, deadline: u64 },
+}
+
 #[derive(Clone)]
 pub(crate) struct Cache {
     pub(crate) database: Arc<Database>,
-    pub(crate) waiters: Arc<Waiters>,
 }
 
 impl Cache {
@@ -23,12 +27,13 @@ impl Cache {
         let transaction = database.begin_write()?;
         transaction.open_table(ENTRIES)?;
         transaction.open_table(DEADLINES)?;
+        transaction.open_table(CLOCK)?;
         transaction.open_table(POSITION)?;
         transaction.commit()?;
-        Ok(Cache { database: database.into(), waiters: Waiters::new().into() })
+        Ok(Cache { database: database.into() })
     }
 
-    /// Reads the local replica, regardless of the deadline.
+    /// Reads the local replica.
     pub(crate) fn stored(&self, key: &str) -> Result<Option<String>> {
         let entry = self.database.begin_read()?.open_table(ENTRIES)?.get_owned(key)?;
         Ok(entry.map(|entry| entry.value().1.into()))
@@ -51,11 +56,6 @@ impl DiskMachine for Cache {
         let replies = replies.collect::<Result<_>>()?;
         transaction.open_table(POSITION)?.insert((), position)?;
         transaction.commit()?;
-        for (command, _) in &batch {
-            if let Command::Set { key, .. } = command {
-                self.waiters.wake(key);
-            }
-        }
         Ok(replies)
     }
 
@@ -64,25 +64,30 @@ impl DiskMachine for Cache {
     }
 
     fn snapshot(&mut self) -> Result<Snapshot> {
-        let rows = self.database.begin_read()?.open_table(ENTRIES)?.range_owned(..)?;
-        Ok(Snapshot::new(rows.map(|row| {
+        let transaction = self.database.begin_read()?;
+        let clock = transaction.open_table(CLOCK)?.get_owned(())?;
+        let clock = clock.map(|clock| Ok(postcard::to_allocvec(&Record::Clock(clock.value()))?));
+        let entries = transaction.open_table(ENTRIES)?.range_owned(..)?.map(|row| {
             let (key, entry) = row?;
-            Ok(postcard::to_allocvec(&(key.value(), entry.value()))?)
-        })))
+            let (deadline, value) = entry.value();
+            Ok(postcard::to_allocvec(&Record::Entry { key: key.value(), value, deadline })?)
+        });
+        Ok(Snapshot::new(clock.into_iter().chain(entries)))
     }
 
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
         let transaction = self.database.begin_write()?;
         transaction.open_table(ENTRIES)?.retain(|_, _| false)?;
         transaction.open_table(DEADLINES)?.retain(|_, ()| false)?;
+        transaction.open_table(CLOCK)?.remove(())?;
         for record in snapshot {
-            let (key, (deadline, value)): (String, (u64, String)) = postcard::from_bytes(&record?)?;
-            insert(&transaction, &key, &value, deadline)?;
+            match postcard::from_bytes(&record?)? {
+                Record::Clock(clock) => _ = transaction.open_table(CLOCK)?.insert((), clock)?,
+                Record::Entry { key, value, deadline } => insert(&transaction, key, value, deadline)?,
+            }
         }
         transaction.open_table(POSITION)?.insert((), position)?;
-        transaction.commit()?;
-        self.waiters.wake_all();
-        Ok(())
+        Ok(transaction.commit()?)
     }
 }
 
@@ -96,6 +101,6 @@ pub(crate) async fn start(hosts: &[sim::Machine], caches: &[Cache]) -> Result<Ve
     cluster::start(hosts, |store, index| store.disk_machine(caches[index].clone())).await
 }
 
-pub(crate) fn set(key: &str, value: &str, ttl_seconds: u64) -> Command {
+pub(crate) fn set(key: &str, value: &str, ttl_seconds: u32) -> Command {
     Command::Set { key: key.into(), value: value.into(), ttl_seconds }
 }

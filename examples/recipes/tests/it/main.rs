@@ -3,10 +3,12 @@
 mod bounded_age;
 mod bytes;
 mod cache;
+mod clock;
 mod cluster;
 mod duty;
 mod expiry;
 mod migration;
+mod outbox;
 mod retry;
 mod script;
 mod waiters;

@@ -1,0 +1,50 @@
+//! A clock for deadlines that stands still during an outage. Either kind of machine can keep it in its state.
+
+use devts_store::At;
+use std::time::Duration;
+
+/// While any deadline exists, the leader submits a command at this interval.
+pub(crate) const TICK: Duration = Duration::from_millis(500);
+/// A longer gap between two commands therefore is an outage.
+const OUTAGE: Duration = Duration::from_secs(2);
+/// Nothing expires for this long after an outage, so that clients have time to reconnect and renew.
+const GRACE: Duration = Duration::from_secs(5);
+
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Clock {
+    last_command: Duration,
+    now: Duration,
+    grace_ends: Duration,
+}
+
+impl Clock {
+    /// `apply` calls this before each command. Without deadlines, a gap only means that the store was idle.
+    pub(crate) fn advance(&mut self, at: &At, has_deadlines: bool) {
+        let gap = at.time() - std::mem::replace(&mut self.last_command, at.time());
+        if gap <= OUTAGE {
+            self.now += gap;
+        } else if has_deadlines {
+            self.grace_ends = self.now + GRACE;
+        }
+    }
+
+    /// Returns a deadline in milliseconds.
+    pub(crate) fn deadline(&self, ttl_seconds: u32) -> u64 {
+        self.now.as_millis() as u64 + 1000 * u64::from(ttl_seconds)
+    }
+
+    pub(crate) fn is_due(&self, deadline: u64) -> bool {
+        self.now >= self.grace_ends.max(Duration::from_millis(deadline))
+    }
+}
+
+#[test]
+fn series_of_outages_grants_the_grace_only_once() {
+    let mut clock = Clock::default();
+    let deadline = clock.deadline(1);
+    let is_due_at = |seconds| {
+        clock.advance(&At::new(seconds, Duration::from_secs(seconds)), true);
+        clock.is_due(deadline)
+    };
+    assert_eq!([100, 200, 300, 302, 304, 305].map(is_due_at), [false, false, false, false, false, true]);
+}
