@@ -114,7 +114,8 @@ fn main() -> Result {
         let store = Store::on(process.disk("raft")?).disk_machine(notes.clone());
         let store = StoreHandle::from(process.join(store).await?);
 
-        // A service makes these calls in its request handlers.
+        // A service makes these calls in its request handlers. `join` does not wait for the data, so it must
+        // read nothing before a first barrier: the files of a replaced instance are still empty.
         store.apply(Edit::Write { title: "shopping".into(), text: "tea".into() }).await?;
         store.barrier().await?;
         println!("{} notes", notes.all()?.count());

@@ -13,11 +13,13 @@ use axum::routing::{get, post};
 use axum::{Json, Router, middleware};
 use devts::Process;
 use devts_nodes::page::{Page, same_site};
-use devts_store::{DiskMachine, OnDisk, StoreError, StoreHandle};
+use devts_store::{DiskMachine, InvalidKind, OnDisk, StoreHandle};
 use jiff::SignedDuration;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::{Acquire, Release};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
@@ -32,12 +34,36 @@ pub(crate) type Options = Query<BTreeMap<String, String>>;
 pub(crate) type HttpError = (StatusCode, Json<Value>);
 pub(crate) type Response = Result<Json<Value>, HttpError>;
 
+#[derive(Clone)]
+struct Reader {
+    database: Database,
+    files: Arc<Files>,
+    /// Whether a barrier has succeeded. Until then even a stale read needs one, because the files of a
+    /// replaced instance are empty.
+    has_caught_up: Arc<AtomicBool>,
+}
+
+impl Reader {
+    /// Lets stale reads work during an outage that starts before the first query.
+    fn catch_up_in_background(&self) {
+        let Reader { database, has_caught_up, .. } = self.clone();
+        self.database.node().spawn(async move {
+            while database.barrier().await.is_err() {
+                database.node().sleep(Duration::from_secs(1)).await;
+            }
+            has_caught_up.store(true, Release);
+        });
+    }
+}
+
 pub(crate) fn routes(process: Process, database: Database, files: Arc<Files>) -> Router {
     let page = Page::new(database.node());
+    let reader = Reader { database: database.clone(), files, has_caught_up: Arc::default() };
+    reader.catch_up_in_background();
     Router::new()
         .route("/db/execute", post(execute))
         .route("/db/request", post(execute))
-        .route("/db/query", get(query).post(query).with_state((database.clone(), files)))
+        .route("/db/query", get(query).post(query).with_state(reader))
         .route_layer(middleware::from_fn_with_state(database.clone(), nodes::redirect))
         .layer(DefaultBodyLimit::max(Sqlite::MAX_COMMAND_BYTES))
         .route("/revision/{number}", post(use_revision))
@@ -58,7 +84,9 @@ async fn execute(
 ) -> Response {
     match with_timeout(&database, &options)?.apply(request(&options, &statements(&headers, body))?).await {
         Ok(results) => Ok(respond(results)),
-        Err(error @ StoreError::Invalid { .. }) => Err(failure(StatusCode::BAD_REQUEST, error)),
+        Err(error) if error.invalid_kind() == Some(InvalidKind::TooLarge) => {
+            Err(failure(StatusCode::BAD_REQUEST, error))
+        }
         Err(error) => Err(unavailable(error)),
     }
 }
@@ -73,7 +101,7 @@ async fn use_revision(State(database): State<Database>, Path(number): Path<u8>) 
 }
 
 async fn query(
-    State((database, files)): State<(Database, Arc<Files>)>,
+    State(Reader { database, files, has_caught_up }): State<Reader>,
     options: Options,
     headers: HeaderMap,
     body: String,
@@ -81,8 +109,11 @@ async fn query(
     let statements =
         options.get("q").map_or_else(|| statements(&headers, body), |sql| json!([sql]).to_string());
     let request = request(&options, &statements)?;
-    if options.get("level").is_none_or(|level| level != "none") || options.contains_key("freshness") {
+    let may_be_stale =
+        options.get("level").is_some_and(|level| level == "none") && !options.contains_key("freshness");
+    if !(may_be_stale && has_caught_up.load(Acquire)) {
         with_timeout(&database, &options)?.barrier().await.map_err(unavailable)?;
+        has_caught_up.store(true, Release);
     }
     let permit = tokio::time::timeout(READER_TIMEOUT, READERS.acquire()).await;
     let permit = permit.map_err(|_| unavailable("too many queries are running: retry later"))?;
