@@ -13,9 +13,11 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [raft, store, nodes, soak, services, deployments, packages]
+        part: [raft, store, nodes, soak, services, deployments, etcd, packages]
     steps:
       - uses: actions/checkout@v4
+      - uses: mamba-org/setup-micromamba@v2
+        if: matrix.part == 'etcd'
       - run: .ci/release --times 10 ${{ matrix.part }}
   soak:
     runs-on: ubuntu-latest
