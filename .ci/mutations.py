@@ -797,6 +797,18 @@ TESTED = [
      "!is_joining && !trails &&", "!is_joining && (!trails || true) &&",
      "a restarted instance passes its probe, and fails it again",
      "-p devts-store --test it instance_with_a_cold_cache_passes_its_probe_only_once_it_keeps_up"),
+    ("events-are-replayed", f"{STORE}/machine/events/announcer.rs",
+     "is_none_or(|announced| announced < last)", "is_none_or(|announced| announced != last)",
+     "subscribers get the events of replayed commands again after a disk error",
+     "-p devts-store --test it events_are_not_repeated_after_a_disk_error"),
+    ("snapshot-hides-events", f"{STORE}/machine/events/announcer.rs",
+     "self.feeds.skip();", "",
+     "a subscriber does not learn that a snapshot has replaced some events",
+     "-p devts-store --test it snapshot_is_reported_as_a_lag"),
+    ("restore-hides-events", f"{STORE}/machine/running.rs",
+     "self.announcer.forget_history();", "",
+     "a subscriber does not learn that a restore has undone commands",
+     "-p devts-store --test it restore_is_reported_as_a_lag"),
 ]
 
 # Not found by any test yet.
