@@ -126,7 +126,9 @@ impl<M: Machine> StoreHandle<M> {
     ///
     /// # Errors
     ///
-    /// The same as [`StoreHandle::read`], or as [`StoreHandle::barrier`] with a disk machine.
+    /// The same as [`StoreHandle::read`], or as [`StoreHandle::barrier`] with a disk machine. After
+    /// a shutdown has ended the streams, it returns [`StoreError::Stopped`], which is the normal end of a
+    /// loop that subscribes again.
     ///
     /// # Cancel safety
     ///

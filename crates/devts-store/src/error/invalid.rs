@@ -67,7 +67,8 @@ errors! {
     ReplicaFault {
         UNSTORABLE_STATE = "the state cannot be stored: see the node's log";
         FAILED_SNAPSHOT = "the state machine cannot take a snapshot: see the node's log";
-        MISSING_FILES = "the files of the state machine are missing or outdated: see the node's log";
+        MISSING_FILES = "the files of the state machine are missing or outdated, and no other node has \
+            replaced them: check their path, or restore a backup";
         FILES_AHEAD = "not sending the files of the state machine, because they are ahead of its Raft log: \
             the store's directory was put back from an older copy, or the node crashed while it installed a \
             snapshot. Start the other nodes. If they are lost, import the files into a new store";

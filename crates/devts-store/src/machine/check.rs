@@ -255,7 +255,7 @@ impl<M: Machine> Audit for Subscriber<M> {
     }
 
     fn on_lagged(&mut self, index: u64) {
-        self.received = index;
+        self.received = self.received.max(index); // `Lagged` excuses no repeat
     }
 }
 

@@ -205,8 +205,8 @@ impl Server {
         let end = self.common.reads.slices.begin(SLICE, cx.now()).end;
         let mut has_local_readers = false;
         while let Some(read) = self.common.reads.queues.pop_due(applied) {
-            // The replica has gone back after a disk error, and this read has waited since before. A feed
-            // that started from this state would miss what the replay does not repeat.
+            // The replica has gone back after a disk error, and this read got its index before that.
+            // A feed that started from this state would miss what the replay does not repeat.
             let observed = self.common.machine.observed_index();
             if applied < observed && read.freshness != Freshness::Any {
                 self.common.reads.queues.enqueue(observed, read);
