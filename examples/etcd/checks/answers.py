@@ -78,6 +78,7 @@ lease revoke LEASE
 lease timetolive LEASE
 put orphan 1 --lease=LEASE
 get '' --prefix
+lock mutex echo locked
 lease grant 1
 put brief 1 --lease=LEASE
 sleep 5

@@ -95,11 +95,13 @@ impl DiskMachine for Engine {
         let mut rows = transaction.open_table(ROWS)?;
         let mut replies = Vec::new();
         for (command, at) in batch {
-            // A refusal belongs in the reply, because an error would stop every node.
-            replies.push(match execute(Writer::new(&mut rows, &at)?, command) {
-                Ok(reply) => Ok(reply),
-                Err(error) => Err(error.downcast_ref::<Status>().cloned().ok_or(error)?),
-            });
+            match execute(Writer::new(&mut rows, &at)?, command) {
+                Ok(reply) => replies.push(Ok(reply)),
+                Err(error) => match error.downcast_ref::<Status>() {
+                    Some(refusal) => replies.push(Err(refusal.clone())),
+                    None => return Err(error), // this stops the node
+                },
+            }
         }
         drop(rows);
         transaction.open_table(POSITION)?.insert((), position)?;

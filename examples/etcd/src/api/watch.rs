@@ -118,7 +118,13 @@ impl Watch {
         let store_id = store.id().await?;
         loop {
             let engine = self.etcd.engine.clone();
-            let (rows, feed) = store.subscribe(self.prefix(), move |_| engine.read()).await?;
+            let (rows, feed) = match store.subscribe(self.prefix(), move |_| engine.read()).await {
+                Err(StoreError::NoMajority | StoreError::Busy) => {
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                    continue;
+                }
+                subscribed => subscribed?,
+            };
             let rows = rows?;
             let revision = rows.revision()?;
             let compact_revision = rows.number("compacted")?.max(1);
@@ -140,18 +146,21 @@ impl Watch {
     fn prefix(&self) -> &[u8] {
         let (start, end) = &self.range;
         let common = start.iter().zip(end).take_while(|(left, right)| left == right).count();
-        match (&end[..], start.get(common)) {
-            ([], _) => start,
-            ([0], _) => &[],
-            // Clients select a prefix by incrementing its last byte.
-            (_, Some(byte)) if byte.checked_add(1).as_slice() == &end[common..] => &start[..=common],
+        // Clients select a prefix by incrementing its last byte.
+        let successor = start.get(common).and_then(|byte| byte.checked_add(1));
+        let is_prefix_range = successor.is_some_and(|byte| end[common..] == [byte]);
+        match end[..] {
+            [] => start,
+            [0] => &[],
+            _ if is_prefix_range => &start[..=common],
             _ => &start[..common],
         }
     }
 
     /// Returns when the feed has lagged.
     async fn follow(&mut self, mut feed: Feed<Announced<Changed>>) -> devts::Result {
-        // A revision whose events are all in the feed, or have been sent.
+        // A revision whose events are all in the feed, or have been sent. It may be reported as progress only
+        // once the feed is empty, which the order of the branches ensures.
         let mut queued: Option<i64> = None;
         let mut notifications = interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
         loop {
@@ -185,7 +194,9 @@ impl Watch {
                 event.kv.as_ref().is_some_and(|kv| covers(&self.range.0, &self.range.1, &kv.key));
             is_in_range && revision_of(event) >= self.next && !self.filters.contains(&event.r#type)
         });
-        events.iter_mut().filter(|_| !self.sends_previous).for_each(|event| event.prev_kv = None);
+        if !self.sends_previous {
+            events.iter_mut().for_each(|event| event.prev_kv = None);
+        }
         self.next = self.next.max(last + 1);
         if !events.is_empty() {
             self.send(last, PbWatchResponse { events, ..Default::default() }).await;

@@ -96,10 +96,12 @@ impl Writer<'_, '_> {
         Ok(())
     }
 
+    /// Revokes up to 1 000 leases. It reads all, so a server for very many needs the recipe's index of
+    /// deadlines.
     pub fn expire(&mut self) -> Result {
         let Clock { now_millis, grace_ends_millis, .. } = self.clock;
         let all: Vec<Lease> = leases(self.rows)?.collect::<Result<_>>()?;
         let due = all.iter().filter(|lease| lease.deadline_millis.max(grace_ends_millis) <= now_millis);
-        due.take(1000).try_for_each(|lease| self.revoke(lease.id)) // the limit keeps the command short
+        due.take(1000).try_for_each(|lease| self.revoke(lease.id))
     }
 }

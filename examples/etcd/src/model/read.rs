@@ -111,18 +111,24 @@ pub trait Read: ReadableTable<Row, &'static [u8]> + Sized {
             if is_descending { order.reverse() } else { order }.then(left.key.cmp(&right.key))
         });
         let more = range.limit > 0 && kvs.len() as i64 > range.limit;
-        kvs.truncate(if more { range.limit as usize } else { usize::MAX });
-        kvs.iter_mut().filter(|_| range.keys_only).for_each(|kv| kv.value.clear());
+        if more {
+            kvs.truncate(range.limit as usize);
+        }
+        if range.keys_only {
+            kvs.iter_mut().for_each(|kv| kv.value.clear());
+        }
         Ok(PbRangeResponse { header: self.header()?, kvs, more, count })
     }
 
     fn holds(&self, compare: &PbCompare) -> Result<bool> {
         let (mut kvs, _) = self.keys(&compare.key, &compare.range_end, 0, usize::MAX)?;
-        // A missing key has zeros for its numbers, but no value at all.
-        if kvs.is_empty() && compare.target() == PbCompareTarget::Value {
-            return Ok(false);
+        if kvs.is_empty() {
+            // A missing key has zeros for its numbers, but no value at all.
+            if compare.target() == PbCompareTarget::Value {
+                return Ok(false);
+            }
+            kvs.push(PbKeyValue::default());
         }
-        kvs.resize(kvs.len().max(1), PbKeyValue::default());
         let (number, value) = match &compare.target_union {
             Some(Version(number) | CreateRevision(number) | ModRevision(number) | Lease(number)) => {
                 (number, &[][..])

@@ -11,6 +11,19 @@ use prost::Message;
 use redb::{ReadableTable, Table};
 use tonic::Status;
 
+/// The branch of a transaction that its comparisons have chosen.
+struct Plan {
+    succeeded: bool,
+    steps: Vec<Step>,
+}
+
+enum Step {
+    Range(PbRangeRequest),
+    Put(PbPutRequest),
+    Delete(PbDeleteRequest),
+    Nested(Plan),
+}
+
 /// Applies one command. All its changes share a revision.
 pub struct Writer<'a, 't> {
     pub rows: &'a mut Table<'t, Row, &'static [u8]>,
@@ -32,28 +45,23 @@ impl<'a, 't> Writer<'a, 't> {
     }
 
     pub fn transact(&mut self, request: &[u8]) -> Result<PbTxnResponse> {
-        let malformed = |_| Status::invalid_argument("the transaction is nested too deeply");
-        let mut txn = PbTxnRequest::decode(request).map_err(malformed)?;
-        self.plan(&mut txn)?;
-        self.run(txn)
+        let malformed = |_| Status::invalid_argument("cannot decode the transaction");
+        let plan = self.plan(PbTxnRequest::decode(request).map_err(malformed)?)?;
+        self.run(plan)
     }
 
-    /// Evaluates all comparisons and checks all operations, before anything changes. Only the transactions
-    /// that take their `failure` branch keep their comparisons.
-    fn plan(&self, txn: &mut PbTxnRequest) -> Result {
+    /// Evaluates all comparisons and checks all operations, before anything changes.
+    fn plan(&self, txn: PbTxnRequest) -> Result<Plan> {
         let results: Vec<_> = txn.compare.iter().map(|test| self.rows.holds(test)).collect::<Result<_>>()?;
-        if !results.contains(&false) {
-            txn.compare.clear();
-        }
-        for op in if txn.compare.is_empty() { &mut txn.success } else { &mut txn.failure } {
-            match &mut op.request {
-                Some(Op::RequestRange(range)) => self.rows.check_revision(range.revision)?,
-                Some(Op::RequestPut(put)) => self.check_put(put)?,
-                Some(Op::RequestTxn(nested)) => self.plan(nested)?,
-                Some(Op::RequestDeleteRange(_)) | None => {}
-            }
-        }
-        Ok(())
+        let succeeded = !results.contains(&false);
+        let branch = if succeeded { txn.success } else { txn.failure };
+        let steps = branch.into_iter().filter_map(|op| op.request).map(|op| match op {
+            Op::RequestRange(range) => self.rows.check_revision(range.revision).map(|()| Step::Range(range)),
+            Op::RequestPut(put) => self.check_put(&put).map(|()| Step::Put(put)),
+            Op::RequestDeleteRange(delete) => Ok(Step::Delete(delete)),
+            Op::RequestTxn(nested) => self.plan(nested).map(Step::Nested),
+        });
+        Ok(Plan { succeeded, steps: steps.collect::<Result<_>>()? })
     }
 
     fn check_put(&self, put: &PbPutRequest) -> Result {
@@ -66,16 +74,14 @@ impl<'a, 't> Writer<'a, 't> {
         }
     }
 
-    fn run(&mut self, planned: PbTxnRequest) -> Result<PbTxnResponse> {
-        let succeeded = planned.compare.is_empty();
-        let ops = if succeeded { planned.success } else { planned.failure };
+    fn run(&mut self, Plan { succeeded, steps }: Plan) -> Result<PbTxnResponse> {
         let mut responses = Vec::new();
-        for op in ops.into_iter().filter_map(|op| op.request) {
-            let response = match op {
-                Op::RequestRange(range) => Done::ResponseRange(self.rows.query(&range)?),
-                Op::RequestPut(put) => Done::ResponsePut(self.put(put)?),
-                Op::RequestDeleteRange(delete) => Done::ResponseDeleteRange(self.delete(delete)?),
-                Op::RequestTxn(nested) => Done::ResponseTxn(self.run(nested)?),
+        for step in steps {
+            let response = match step {
+                Step::Range(range) => Done::ResponseRange(self.rows.query(&range)?),
+                Step::Put(put) => Done::ResponsePut(self.put(put)?),
+                Step::Delete(delete) => Done::ResponseDeleteRange(self.delete(delete)?),
+                Step::Nested(plan) => Done::ResponseTxn(self.run(plan)?),
             };
             responses.push(PbResponseOp { response: Some(response) });
         }

@@ -39,7 +39,7 @@ impl Clock {
 }
 
 #[test]
-fn series_of_outages_grants_the_grace_only_once() {
+fn consecutive_outages_do_not_add_up_their_grace() {
     let mut clock = Clock::default();
     let deadline = clock.deadline(1);
     let is_due_at = |seconds| {
