@@ -244,6 +244,7 @@ impl Journal {
         if self.buffer.len() == FRAME {
             return Ok(());
         }
+        // As `usize`, the comparison would always be false on 32 bits, which clippy refuses.
         if (self.buffer.len() - FRAME) as u64 > MAX_PAYLOAD as u64 {
             return Err(io::Error::new(ErrorKind::FileTooLarge, "the commit exceeds the limit of 4 GiB"));
         }

@@ -57,7 +57,7 @@ struct Queues {
 }
 
 impl Queues {
-    #[inline]
+    #[inline] // to avoid copying the `Read`
     fn enqueue(&mut self, index: u64, read: Read) {
         // A node without a replica has applied index 0.
         match read.priority {
@@ -132,7 +132,7 @@ impl Server {
         self.serve_reads(cx);
     }
 
-    #[inline]
+    #[inline] // to avoid copying the `Read`
     fn accept_read(&mut self, mut read: Read, now: Duration) {
         match read.freshness {
             Freshness::Linearizable => {

@@ -9,8 +9,7 @@ use std::collections::VecDeque;
 pub(super) struct Queue(VecDeque<(u64, Read)>);
 
 impl Queue {
-    /// Inlined, because each call copies the read.
-    #[inline]
+    #[inline] // to avoid copying the `Read`
     pub(super) fn push(&mut self, index: u64, read: Read) {
         match self.0.back() {
             Some((last, _)) if *last > index => self.insert(index, read),

@@ -65,7 +65,7 @@ impl Fleet {
             command.arg((self.starts << 32).to_string()).env(RIG_VARIABLE, RIG.name);
             command.env("DEVTS_SEEDS", EVERYONE.map(address).join(",")).env("DEVTS_BIND", address(*index));
             command.env("DEVTS_EXPECT", "3").env("DEVTS_DATA", instance.volume.path().join("data"));
-            command.env_remove("RUST_LOG");
+            command.env_remove("RUST_LOG"); // the rig waits for a line of the default log
             command.env("DEVTS_RUNTIME", if self.starts.is_multiple_of(2) { "smol" } else { "tokio" });
             instance.process = Some(Child::start(format!("instance {index}"), &mut command)?);
             instance.stored.clear();
