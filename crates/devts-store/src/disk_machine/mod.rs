@@ -114,9 +114,11 @@ pub trait DiskMachine: Send + 'static {
 
     /// Makes everything that has been applied durable.
     ///
-    /// The store calls this about once a second or after 8 MiB of commands, and keeps the commands until
-    /// then. An error stops the node even on a full disk, because a second fsync can succeed although the
-    /// data is lost.
+    /// The store calls this every 10 s or after 8 MiB of commands, and more often on a nearly full volume. It
+    /// keeps the commands until then, and after a crash applies those that the files have lost.
+    ///
+    /// An error stops the node even on a full disk, because a second fsync can succeed although the data is
+    /// lost.
     fn sync(&mut self) -> Result;
 
     /// Pins the current state, for a follower or a backup. Typically this starts a read transaction.

@@ -21,9 +21,12 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::applying";
 
-/// The machine is synced after this time, which bounds the work of a restart.
-const SYNC_INTERVAL: Duration = Duration::from_secs(1);
-/// It is also synced after commands of this size, because they stay in memory until then.
+/// The machine is synced after this time, which bounds the work of a restart. No command is applied during a
+/// sync, and the Raft log has made the commands durable already, so syncs should be rare.
+const SYNC_INTERVAL: Duration = Duration::from_secs(10);
+/// The interval on a nearly full volume, where a storage engine may reuse freed space only after a sync.
+const SYNC_INTERVAL_NEAR_RESERVE: Duration = Duration::from_secs(1);
+/// The machine is also synced after commands of this size, because they stay in memory until then.
 const SYNC_BYTES: usize = 8 << 20;
 /// How long, and up to which size, a busy follower collects commands for one batch.
 const GATHERING: Duration = Duration::from_millis(10);
@@ -110,16 +113,13 @@ impl Worker {
     }
 
     fn start_next_job(&mut self, machine: &RunningMachine, cx: &Cx) {
-        // A failed sync would stop the node, so none is attempted on a disk that is known to be full.
-        let may_sync = self.files.synced != self.files.applied && self.full_disk.is_none();
-        let sync_bytes = self.near_reserve.as_ref().map_or(SYNC_BYTES, |near| near.sync_bytes);
         if self.must_measure_files() {
             self.measure_files(cx);
-        } else if may_sync && (cx.now() >= self.next_sync || self.unsynced_bytes >= sync_bytes) {
+        } else if self.is_sync_due(cx) {
             self.jobs.run(cx, Engine::sync, |server, cx, ()| {
                 let worker = server.common.host.worker();
                 worker.unsynced_bytes = 0;
-                worker.next_sync = cx.now() + SYNC_INTERVAL;
+                worker.synced_at = Some(cx.now());
             });
         } else if self.should_start_subscribers(&machine.announcer) {
             self.start_subscribers(cx);
@@ -131,6 +131,18 @@ impl Worker {
                 self.sample_if_idle(cx);
             }
         }
+    }
+
+    fn is_sync_due(&self, cx: &Cx) -> bool {
+        // A failed sync would stop the node, so none is attempted on a disk that is known to be full.
+        if self.files.synced == self.files.applied || self.full_disk.is_some() {
+            return false;
+        }
+        let (interval, max_bytes) = match &self.near_reserve {
+            Some(near) => (SYNC_INTERVAL_NEAR_RESERVE, near.sync_bytes),
+            None => (SYNC_INTERVAL, SYNC_BYTES),
+        };
+        self.unsynced_bytes >= max_bytes || self.synced_at.is_none_or(|at| cx.now() >= at + interval)
     }
 
     fn start_batch(&mut self, machine: &RunningMachine, cx: &Cx) {

@@ -66,7 +66,8 @@ pub(super) struct Worker {
     initial_base: u64,
     /// The size of the commands that were applied since the last sync.
     unsynced_bytes: usize,
-    next_sync: Duration,
+    /// When the last sync has completed.
+    synced_at: Option<Duration>,
     full_disk: Option<FullDisk>,
     near_reserve: Option<NearReserve>,
     waiters: OwnedWaiters,
