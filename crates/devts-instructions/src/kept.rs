@@ -53,7 +53,7 @@ impl Row {
         } else {
             return None;
         };
-        Some(format!("{name}: {now} instructions, up from {limit}"))
+        Some(format!("{name}: {now}, up from {limit}"))
     }
 }
 

@@ -1,8 +1,8 @@
-//! Counts the CPU instructions per event, per request, per `Kv` operation and per call of a `Store`, and
-//! fails if a count exceeds its reference or its baseline in `kept.md`.
+//! Counts the CPU instructions per event, per request, per `Kv` operation and per call of a `Store`, and the
+//! allocations per command. Fails if a count exceeds its reference or its baseline in `kept.md`.
 //!
-//! The nodes run a deterministic workload in the simulator. valgrind counts the instructions for N and for 2N
-//! events, so that the difference excludes setup costs. The counts include the simulated network.
+//! The nodes run a deterministic workload in the simulator. valgrind counts for N and for 2N operations,
+//! so that the difference excludes setup costs. The counts include the simulated network.
 //!
 //! The counts depend on the profile, the features and the rustc version, so use exactly these commands. They
 //! do not depend on the machine as long as it has AVX2, because valgrind emulates a fixed CPU. valgrind
@@ -18,14 +18,16 @@
 mod kept;
 mod kv;
 mod store;
+mod valgrind;
 
 use devts::{Bytes, Error, Event, Node, Result};
 use devts_sim::{Mode, Settings, World};
 use futures_util::future::try_join_all;
 use kept::Kept;
 use serde::{Deserialize, Serialize};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
+use valgrind::{Measurement, Unit};
 
 /// The file with the reference and the baseline.
 const KEPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/kept.md");
@@ -45,6 +47,10 @@ const LOADS: [(&str, u64); 12] = [
     ("read on three nodes, 1024 at a time", 20 * 1024),
     ("local read", 20_000),
 ];
+
+/// The workloads whose allocations are counted too, each with its index in [`LOADS`].
+const ALLOCATIONS: [(&str, usize); 2] =
+    [("allocations of a command", 7), ("allocations of a command, 1024 at a time", 8)];
 
 fn main() -> Result {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -72,11 +78,13 @@ fn compare(write: bool) -> Result {
     }
     let mut regressions = String::new();
     // Start all runs in parallel, because valgrind takes seconds to start.
-    let runs = LOADS.into_iter().enumerate();
-    let runs = runs.map(|(load, (_, count))| Ok([start(load, count)?, start(load, 2 * count)?]));
-    for ((name, count), runs) in LOADS.into_iter().zip(runs.collect::<Result<Vec<_>>>()?) {
-        let [once, twice] = runs.map(instructions);
-        let now = ((twice? - once?) / count as f64).round();
+    let instructions =
+        LOADS.into_iter().enumerate().map(|(load, (name, _))| (name, load, Unit::Instructions));
+    let allocations = ALLOCATIONS.map(|(name, load)| (name, load, Unit::Allocations));
+    let start =
+        |(name, load, unit): (_, usize, _)| Ok((name, Measurement::start(unit, load, LOADS[load].1)?));
+    for (name, measurement) in instructions.chain(allocations).map(start).collect::<Result<Vec<_>>>()? {
+        let now = measurement.per_operation()?;
         let row = kept.row(name)?;
         println!("{}", row.describe(now));
         if write {
@@ -90,33 +98,13 @@ fn compare(write: bool) -> Result {
     if regressions.is_empty() {
         Ok(())
     } else {
-        Err(Error::msg(format!("instruction counts have regressed:{regressions}")))
+        Err(Error::msg(format!("counts have regressed:{regressions}")))
     }
 }
 
 fn rustc() -> Result<String> {
     let output = Command::new("rustc").arg("--version").output()?;
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
-}
-
-/// Starts a workload in a child process under valgrind.
-fn start(load: usize, count: u64) -> Result<Child> {
-    let mut valgrind = Command::new("valgrind");
-    valgrind.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
-    valgrind.args(["--tool=cachegrind", "--cache-sim=no", "--cachegrind-out-file=/dev/null"]);
-    valgrind.arg(std::env::current_exe()?).args([load.to_string(), count.to_string()]);
-    let started = valgrind.stderr(Stdio::piped()).spawn();
-    started.map_err(|error| Error::msg(format!("cannot run valgrind: {error}; install it")))
-}
-
-/// Waits for a process to exit and returns its instruction count.
-fn instructions(process: Child) -> Result<f64> {
-    let output = process.wait_with_output()?;
-    let text = String::from_utf8_lossy(&output.stderr);
-    let counted = text.lines().find_map(|line| line.split_once("refs:")).filter(|_| output.status.success());
-    let (_, counted) =
-        counted.ok_or_else(|| Error::msg(format!("valgrind reported no instruction count:\n{text}")))?;
-    Ok(counted.replace([',', ' '], "").parse()?)
 }
 
 /// Runs a workload between nodes whose latency resembles that of loopback.
