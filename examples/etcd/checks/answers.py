@@ -5,7 +5,7 @@ import shlex
 import subprocess
 import time
 
-from servers import Cluster, Server, etcdctl, free_address, wait_until
+from servers import Cluster, RealEtcd, etcdctl
 
 # `LEASE` stands for the id of the last lease that was granted. After `<` follow the lines of a transaction.
 # No watch starts exactly at the compacted revision, because etcd 3.4 loses a deletion there.
@@ -133,20 +133,9 @@ def watch(endpoint: str, arguments: list[str]) -> object:
 
 
 def check(cluster: Cluster, directory: pathlib.Path) -> None:
-    endpoint = free_address()
-    peer = f"http://{free_address()}"
-    command = [
-        "etcd",
-        f"--data-dir={directory / 'etcd'}",
-        f"--listen-client-urls=http://{endpoint}",
-        f"--advertise-client-urls=http://{endpoint}",
-        f"--listen-peer-urls={peer}",
-        f"--initial-advertise-peer-urls={peer}",
-        f"--initial-cluster=default={peer}",
-    ]
-    with Server(command, directory / "etcd.log"):
-        wait_until("etcd serves", lambda: etcdctl(endpoint, "get", "any key").returncode == 0)
-        sessions = [Session([endpoint]), Session(cluster.endpoints)]
+    with RealEtcd(1, directory) as etcd:
+        etcd.wait_until_healthy()
+        sessions = [Session(etcd.endpoints), Session(cluster.endpoints)]
         differences = 0
         for number, line in enumerate(COMMANDS):
             expected, found = (session.answer(line, number) for session in sessions)
