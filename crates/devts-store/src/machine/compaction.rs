@@ -2,7 +2,7 @@
 //!
 //! A compaction also measures the size of the state, and produces the digest that nodes compare.
 
-use super::replay::{DecodedMachine, EncodedState};
+use super::replay::{DecodedMachine, EncodedState, Source};
 use super::samples::{MIN_INTERVAL, MIN_PERIOD, Sample, Samples, starts_period};
 use crate::error::{StoreError, invalid};
 use crate::storage::encoded::EncodedMachine;
@@ -22,6 +22,8 @@ const RESTING_LEN: usize = 16 << 20;
 /// The size of state that turns encode per sample, on average. A state of three times this size is encoded
 /// for every third sample, and the other samples come from a replay on another thread.
 const ROUTINE_LEN: usize = 2 << 20;
+/// Up to this size, encoding the running state in a turn is far less work than a replay of its commands.
+const SMALL_STATE: usize = 64 << 10;
 /// The largest state that a turn encodes, unless a backup needs a state that is known to have diverged.
 const EXCEPTIONAL_LEN: usize = 32 << 20;
 /// The period of the samples doubles when the state reaches twice this size, and again with each further
@@ -71,11 +73,18 @@ pub(super) fn can_encode_in_turn(encoded: &EncodedMachine) -> bool {
     running_len(encoded) <= EXCEPTIONAL_LEN
 }
 
+/// Returns the source for a compaction that takes no sample. A replay applies every command a second time, so
+/// it is used only to keep a larger state out of the turns.
+fn cheapest_source(running: &DecodedMachine, encoded: &EncodedMachine) -> Source {
+    let is_small = encoded.state_len() <= SMALL_STATE && running_len(encoded) <= ROUTINE_LEN;
+    is_small.then(|| running.encode().ok()).flatten().map_or(Source::Replay, Source::Served)
+}
+
 /// A compaction to start.
 pub(crate) struct NextCompaction {
     /// The last command to fold into the state.
     pub(crate) index: u64,
-    pub(crate) served: Option<EncodedState>,
+    pub(crate) source: Source,
     pub(crate) takes_sample: bool,
 }
 
@@ -96,9 +105,13 @@ impl Compaction {
         // Until a skipped command is folded into the state, snapshots and backups contain it.
         let has_skipped = running.last_skipped > self.last_index.max(encoded.base().index);
         match self.planned.take() {
-            Some(Sampling { index, served }) => Some(NextCompaction { index, served, takes_sample: true }),
+            Some(Sampling { index, served }) => {
+                let source = served.map_or(Source::Replay, Source::ServedAndReplay);
+                Some(NextCompaction { index, source, takes_sample: true })
+            }
             None if has_skipped || self.is_due(encoded, now) => {
-                Some(NextCompaction { index: encoded.last(), served: None, takes_sample: false })
+                let source = cheapest_source(running, encoded);
+                Some(NextCompaction { index: encoded.last(), source, takes_sample: false })
             }
             None => None,
         }

@@ -182,7 +182,7 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
 
     /// Applies a command to the state, and returns the reply.
     ///
-    /// This must be deterministic. Each node applies a command twice, once to the state that serves callers
+    /// This must be deterministic. A node can apply a command twice, once to the state that serves callers
     /// and once to the state that it stores, and again after a restart. The result may depend only on the
     /// state, the command and `at`: not on clocks, random numbers, files or the iteration order of a
     /// `HashMap`. Every field that it depends on must be serialized.

@@ -45,6 +45,8 @@ impl fmt::Debug for DecodedMachine {
 pub(crate) struct EncodedState {
     state: Blob,
     timers: PendingTimers,
+    /// The time of the last command.
+    time: Duration,
 }
 
 impl EncodedState {
@@ -106,7 +108,8 @@ impl DecodedMachine {
     }
 
     pub(super) fn encode(&self) -> Result<EncodedState, String> {
-        Ok(EncodedState { state: freed_in_steps(self.state.encode()?).into(), timers: self.timers.clone() })
+        let state = freed_in_steps(self.state.encode()?).into();
+        Ok(EncodedState { state, timers: self.timers.clone(), time: self.time })
     }
 
     /// Like [`load`](Self::load), but keeps a replaced base in memory.
@@ -140,11 +143,8 @@ impl DecodedMachine {
         }
         if !encoded.has_base() {
             let initial = || DecodedMachine::initial(machine_type).encode();
-            let (base, _) =
-                guard(|| to_base(machine_type, scratch, initial()?, Duration::ZERO, 0, FieldSet::default()))
-                    .map_err(|why| {
-                        format!("cannot store the initial state of `{}`: {why}", machine_type.name)
-                    })?;
+            let (base, _) = guard(|| to_base(machine_type, scratch, initial()?, 0, FieldSet::default()))
+                .map_err(|why| format!("cannot store the initial state of `{}`: {why}", machine_type.name))?;
             encoded.replace_base(base);
         }
         let (mut loaded, in_use) = DecodedMachine::read(machine_type, encoded.base())?;
@@ -182,8 +182,8 @@ impl DecodedMachine {
         if current.iter().all(|field| stored.contains(field)) {
             return None;
         }
-        let written = EncodedState { state: written, timers };
-        to_base(self.machine_type, scratch, written, self.time, base.index, in_use).ok().map(|(base, _)| base)
+        let written = EncodedState { state: written, timers, time: self.time };
+        to_base(self.machine_type, scratch, written, base.index, in_use).ok().map(|(base, _)| base)
     }
 
     /// Applies the commands after the base, up to this index.
@@ -295,24 +295,42 @@ pub(crate) struct Compacted {
     pub(crate) replayed: Option<Digest>,
 }
 
-/// Folds the commands up to this index into a new base. If `served` is given, it is the encoding of the
-/// running state at that index, and takes precedence over the replay.
+/// Where a compaction gets the new state from.
+pub(crate) enum Source {
+    /// It replays the commands on the old base.
+    Replay,
+    /// This is the encoding of the running state.
+    Served(EncodedState),
+    /// As `Served`, and a replay checks that the commands reproduce that state.
+    ServedAndReplay(EncodedState),
+}
+
+/// Folds the commands up to this index into a new base. A served state must be the one at that index.
 pub(super) fn compact(
     machine_type: MachineType,
     scratch: &Scratch,
     triage: &Triage,
     encoded: &EncodedMachine,
     index: u64,
-    served: Option<EncodedState>,
+    source: Source,
 ) -> Result<Compacted, String> {
-    let (state, (timers, time, in_use)) = write_state(machine_type, scratch, || {
-        let (mut loaded, in_use) = DecodedMachine::read(machine_type, encoded.base())?;
-        loaded.replay(scratch, &triage.untraced(), encoded, index)?;
-        Ok((loaded.state, (loaded.timers, loaded.time, in_use)))
-    })?;
-    let written = EncodedState { state, timers };
-    let replayed = served.is_some().then(|| written.digest()).transpose()?;
-    let (base, digest) = to_base(machine_type, scratch, served.unwrap_or(written), time, index, in_use)?;
+    let replay = || {
+        let (state, (timers, time, in_use)) = write_state(machine_type, scratch, || {
+            let (mut loaded, in_use) = DecodedMachine::read(machine_type, encoded.base())?;
+            loaded.replay(scratch, &triage.untraced(), encoded, index)?;
+            Ok((loaded.state, (loaded.timers, loaded.time, in_use)))
+        })?;
+        Ok::<_, String>((EncodedState { state, timers, time }, in_use))
+    };
+    let (state, in_use, replayed) = match source {
+        Source::Replay => replay().map(|(state, in_use)| (state, in_use, None))?,
+        Source::Served(state) => (state, DecodedMachine::read(machine_type, encoded.base())?.1, None),
+        Source::ServedAndReplay(state) => {
+            let (replayed, in_use) = replay()?;
+            (state, in_use, Some(replayed.digest()?))
+        }
+    };
+    let (base, digest) = to_base(machine_type, scratch, state, index, in_use)?;
     Ok(Compacted { base, digest, replayed })
 }
 
@@ -330,8 +348,7 @@ pub(super) fn not_reproduced(machine_type: MachineType, index: u64) -> String {
 pub(super) fn to_base(
     machine_type: MachineType,
     scratch: &Scratch,
-    EncodedState { state: written, timers }: EncodedState,
-    time: Duration,
+    EncodedState { state: written, timers, time }: EncodedState,
     index: u64,
     in_use: FieldSet,
 ) -> Result<(BaseState, Digest), String> {
@@ -364,7 +381,8 @@ fn decode_with_fields(
 #[cfg(test)]
 mod tests {
     use super::{
-        At, BaseState, DecodedMachine, EncodedMachine, Envelope, MachineType, Scratch, Triage, compact,
+        At, BaseState, DecodedMachine, EncodedMachine, Envelope, MachineType, Scratch, Source, Triage,
+        compact,
     };
     use crate::Machine;
     use crate::machine::erased::downcast_state;
@@ -423,7 +441,9 @@ mod tests {
             let loaded = DecodedMachine::of(stock, &mut encoded).unwrap();
             assert_eq!((tea(&loaded), loaded.time.as_secs()), (1112, 300));
             encoded.replace_base(
-                compact(stock, &Scratch::default(), &Triage::default(), &encoded, index, None).unwrap().base,
+                compact(stock, &Scratch::default(), &Triage::default(), &encoded, index, Source::Replay)
+                    .unwrap()
+                    .base,
             );
         }
         assert_eq!(
@@ -440,7 +460,7 @@ mod tests {
             &Triage::default(),
             &stored(&[0]),
             1,
-            None,
+            Source::Replay,
         )
         .err();
         assert_eq!(refused.as_deref(), Some("it changes when it is serialized and deserialized"));

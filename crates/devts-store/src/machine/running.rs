@@ -166,7 +166,6 @@ impl RunningMachine {
             scratch: self.scratch.clone(),
             triage: self.triage.clone(),
             state: self.running.encode(),
-            time: self.running.time,
             has_diverged: self.has_diverged,
         })
     }
@@ -261,7 +260,7 @@ impl RunningMachine {
         if self.is_compacting() {
             return None;
         }
-        let NextCompaction { index, served, takes_sample } =
+        let NextCompaction { index, source, takes_sample } =
             self.compaction.next(&self.running, encoded, &self.samples, now)?;
         let machine_type = self.machine_type;
         let encoded = encoded.clone();
@@ -270,7 +269,7 @@ impl RunningMachine {
         let thread = self.thread.clone();
         let work = move || {
             thread.run(encoded, move |encoded| {
-                compact(machine_type, &scratch, &triage, &encoded, index, served)
+                compact(machine_type, &scratch, &triage, &encoded, index, source)
             })
         };
         Some((RunningCompaction { index, takes_sample, started: now, _busy: self.compacting.set() }, work))

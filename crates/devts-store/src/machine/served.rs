@@ -5,7 +5,7 @@
 
 use super::erased::MachineType;
 use super::fields::FieldSet;
-use super::replay::{Compacted, EncodedState, compact, not_reproduced, to_base};
+use super::replay::{Compacted, EncodedState, Source, compact, not_reproduced, to_base};
 use crate::error::{StoreError, invalid};
 use crate::storage::encoded::EncodedMachine;
 use crate::storage::scratch::Scratch;
@@ -13,7 +13,6 @@ use crate::support::logging::warn_throttled;
 use crate::triage::Triage;
 use devts::Cluster;
 use devts::toolkit::unblock_disk;
-use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::machine::served";
 
@@ -23,8 +22,6 @@ pub(crate) struct ServedState {
     pub(super) scratch: Scratch,
     pub(super) triage: Triage,
     pub(super) state: Result<EncodedState, String>,
-    /// The time of the last command.
-    pub(super) time: Duration,
     /// Whether the node has seen two different states after the same command.
     pub(super) has_diverged: bool,
 }
@@ -37,11 +34,11 @@ impl ServedState {
         encoded: &mut EncodedMachine,
         node: &Cluster,
     ) -> Result<(), StoreError> {
-        let ServedState { machine_type, scratch, triage, state, time, has_diverged } = self;
+        let ServedState { machine_type, scratch, triage, state, has_diverged } = self;
         let index = encoded.last();
         if has_diverged {
             let base = unblock_disk(node, move || {
-                to_base(machine_type, &scratch, state?, time, index, FieldSet::default())
+                to_base(machine_type, &scratch, state?, index, FieldSet::default())
             });
             let (base, _) = base.await.map_err(|why| {
                 let text = format!("cannot back up the state of `{}`: {why}", machine_type.name);
@@ -53,7 +50,7 @@ impl ServedState {
         }
         let stored = encoded.clone();
         let compared = unblock_disk(node, move || {
-            compact(machine_type, &scratch, &triage, &stored, index, Some(state?))
+            compact(machine_type, &scratch, &triage, &stored, index, Source::ServedAndReplay(state?))
         })
         .await;
         // If the state cannot be stored, the earlier state and its commands are the only possible backup. The
