@@ -81,12 +81,12 @@ impl Member {
     }
 
     fn write_if_needed(&mut self, limits: &Limits, cx: &Cx) {
-        if !self.replica.has_records() && !self.is_checkpoint_due(limits) {
+        if !self.replica.has_records() && !self.is_checkpoint_due(limits, cx) {
             return;
         }
         let records = self.replica.begin_write();
         // These records count towards the next checkpoint.
-        let state = self.is_checkpoint_due(limits).then(|| self.begin_checkpoint(limits));
+        let state = self.is_checkpoint_due(limits, cx).then(|| self.begin_checkpoint(limits));
         self.journal_state = JournalState::Writing;
         self.volume.on_write(records.encoded.len());
         self.latency.begin(cx.now(), records.encoded.len(), self.replica.extra_time_for_write(&records));

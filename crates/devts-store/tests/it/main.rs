@@ -6,6 +6,7 @@
 mod common;
 
 mod awkward_moments;
+mod background_work;
 mod bootstrap;
 mod bugs;
 mod bystanders;

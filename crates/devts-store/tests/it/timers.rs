@@ -149,7 +149,7 @@ async fn force_checkpoints(alarms: &StoreHandle<Alarms>) -> Result {
     for _ in 0..8 {
         alarms.apply(Order::Noise("x".repeat(900_000))).await??;
     }
-    alarms.node().sleep(SECOND).await;
+    alarms.node().sleep(2 * SECOND).await; // the last checkpoint waits for a second
     Ok(())
 }
 

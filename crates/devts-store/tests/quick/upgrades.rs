@@ -129,7 +129,7 @@ async fn force_checkpoints<M: Machine<Command = Order>>(store: &StoreHandle<M>) 
     for _ in 0..12 {
         store.apply(Order::Noise("x".repeat(900_000))).await?;
     }
-    store.node().sleep(SECOND).await;
+    store.node().sleep(2 * SECOND).await; // the last checkpoint waits for a second
     Ok(())
 }
 

@@ -30,6 +30,9 @@ const IN_MEMORY: usize = 4 << 20;
 const CHECKPOINT: u64 = 16 << 20;
 const LATE_CHECKPOINT: u64 = 24 << 20;
 const FEW_UNSYNCED: usize = 1 << 20;
+/// A checkpoint delays commits by several fsyncs, however small the state is. So for this long after one, the
+/// journal of any store may grow to [`CHECKPOINT`]. A restart then replays at most this much more work.
+const CHECKPOINT_REST: Duration = Duration::from_secs(1);
 /// The maximum size of the entries in one file. It matches the largest group commit, so that the retained log
 /// keeps up with the journal.
 const MAX_FILE: usize = 8 << 20;
@@ -43,6 +46,8 @@ const NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct Limits {
     /// The minimum size of the journal for a checkpoint.
     journal: usize,
+    /// Replaces `journal` during the rest after a checkpoint.
+    journal_while_resting: usize,
     memory: usize,
     /// Replaces `memory` for entries that a follower or the retained log still needs.
     memory_if_needed: usize,
@@ -56,8 +61,10 @@ impl Limits {
     /// Returns the limits for a state whose size is unknown, given the `LOG_BYTES` of its machine.
     pub(super) fn for_log_bytes(machine: &EncodedMachine, log_bytes: u64) -> Limits {
         let journal = if machine.commands_len() > FEW_UNSYNCED { LATE_CHECKPOINT } else { CHECKPOINT };
+        let journal = log_bytes.min(journal) as usize;
         Limits {
-            journal: log_bytes.min(journal) as usize,
+            journal,
+            journal_while_resting: journal,
             memory: log_bytes.min(IN_MEMORY as u64) as usize,
             memory_if_needed: 32 << 20,
             disk: Some(log_bytes),
@@ -73,6 +80,7 @@ impl Limits {
         let grace = max_bytes / 4;
         Limits {
             journal: IN_MEMORY,
+            journal_while_resting: CHECKPOINT as usize,
             memory: IN_MEMORY,
             memory_if_needed: grace,
             disk: (machine.state_len() > IN_MEMORY).then_some(snapshot_len),
@@ -93,13 +101,21 @@ pub(super) struct Retention {
     /// Whether files are being written or removed.
     is_busy: bool,
     suspended_until: Option<Duration>,
+    /// The end of the rest after the last checkpoint.
+    rests_until: Duration,
 }
 
 impl Retention {
     /// `found` has the files of a disk that was reopened.
     pub(super) fn new(found: Option<RetainedLog>, replica: &Replica) -> Retention {
         let horizon = Horizon::new(replica, found.is_some());
-        Retention { log: found.unwrap_or_default(), horizon, is_busy: false, suspended_until: None }
+        Retention {
+            log: found.unwrap_or_default(),
+            horizon,
+            is_busy: false,
+            suspended_until: None,
+            rests_until: Duration::ZERO,
+        }
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -110,9 +126,10 @@ impl Retention {
         self.log.last_index()
     }
 
-    /// Ends a suspension that has expired. Only a checkpoint does so, or the retained log could take the
-    /// space for every checkpoint before it is due.
     pub(super) fn on_checkpoint(&mut self, now: Duration) {
+        self.rests_until = now + CHECKPOINT_REST;
+        // Only a checkpoint ends a suspension, or the retained log could take the space for every checkpoint
+        // before it is due.
         self.suspended_until.take_if(|until| now >= *until);
     }
 
@@ -151,9 +168,11 @@ impl Server {
 }
 
 impl Member {
-    pub(super) fn is_checkpoint_due(&self, limits: &Limits) -> bool {
-        self.needs_early_checkpoint()
-            || (!self.writes_checkpoint && self.replica.needs_checkpoint(limits.journal))
+    pub(super) fn is_checkpoint_due(&self, limits: &Limits, cx: &Cx) -> bool {
+        let exceeds = |limit| self.replica.needs_checkpoint(limit);
+        let has_rested = || cx.now() >= self.retention.rests_until;
+        let is_large = exceeds(limits.journal) && (exceeds(limits.journal_while_resting) || has_rested());
+        self.needs_early_checkpoint() || (is_large && !self.writes_checkpoint)
     }
 
     /// Returns the state for a checkpoint that follows the write which has just begun.
