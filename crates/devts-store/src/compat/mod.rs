@@ -10,5 +10,5 @@ pub(crate) mod ledger;
 pub(crate) mod machine_entries;
 mod names;
 pub(crate) mod proposal;
-mod record;
+pub(crate) mod record;
 pub(crate) mod unrecorded_run;

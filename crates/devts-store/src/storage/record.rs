@@ -145,8 +145,13 @@ impl From<DurableState> for RecoveredState {
 impl Record {
     /// Appends the encoded record to a commit.
     pub(crate) fn add_to(&self, commit: &mut Vec<u8>) {
-        *commit = postcard::to_extend(self, std::mem::take(commit)).expect("all lengths are known");
+        add_record(self, commit);
     }
+}
+
+/// Appends a value that has the encoding of a [`Record`] to a commit.
+pub(crate) fn add_record(record: &impl Serialize, commit: &mut Vec<u8>) {
+    *commit = postcard::to_extend(record, std::mem::take(commit)).expect("all lengths are known");
 }
 
 /// Encodes a value for the journal.

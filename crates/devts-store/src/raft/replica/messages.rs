@@ -1,10 +1,11 @@
 //! Translates the actions of the `noraft` core into journal records and packets.
 
 use super::{MAX_APPEND, MAX_BURST, MAX_UNSENT, Replica, Round};
+use crate::compat::record::borrowed_append;
 use crate::raft::convert::{from_config, from_core};
 use crate::raft::message::{Body, Packet};
 use crate::storage::excerpt::payload_len;
-use crate::storage::record::{DiskId, Entry, Record};
+use crate::storage::record::{DiskId, Entry, Record, add_record};
 use noraft::{Action, LogEntries, LogEntry, Message};
 
 /// A low estimate of the size of an entry. It only limits the capacity that is reserved for a message.
@@ -34,9 +35,7 @@ impl Replica {
                     if self.committed() >= after {
                         Record::Committed { until: after }.add_to(&mut self.pending.records.encoded);
                     }
-                    let entries = self.entries(&list, usize::MAX);
-                    self.pending.records.encoded.reserve(entries.iter().map(payload_len).sum());
-                    Record::Append { after, entries }.add_to(&mut self.pending.records.encoded);
+                    self.record_append(&list);
                 }
                 Action::BroadcastMessage(message) => self.broadcast(message),
                 Action::SendMessage(to, message) => self.send(to.get(), &message),
@@ -50,6 +49,21 @@ impl Replica {
             Record::Vote { term: self.raft.current_term().get(), vote }
                 .add_to(&mut self.pending.records.encoded);
         }
+    }
+
+    fn record_append(&mut self, list: &LogEntries) {
+        let mut entries = Vec::with_capacity(list.len());
+        let mut bytes = 0;
+        for (at, entry) in list.iter_with_positions() {
+            entries.push(to_entry(entry, || {
+                let proposal = self.proposals.get(from_core(at));
+                bytes += proposal.len();
+                proposal
+            }));
+        }
+        let encoded = &mut self.pending.records.encoded;
+        encoded.reserve(bytes);
+        add_record(&borrowed_append(list.prev_position().index.get(), &entries), encoded);
     }
 
     /// Sends a message to all peers. Entries that exceed [`MAX_APPEND`] continue in further messages, because
@@ -149,11 +163,7 @@ impl Replica {
     pub(super) fn entries(&self, list: &LogEntries, mut budget: usize) -> Vec<Entry> {
         let mut entries = Vec::with_capacity(list.len().min(budget / MIN_PAYLOAD + 1));
         for (at, entry) in list.iter_with_positions() {
-            let entry = match entry {
-                LogEntry::Term(term) => Entry::Term(term.get()),
-                LogEntry::ClusterConfig(config) => Entry::Configuration(from_config(&config)),
-                LogEntry::Command => Entry::Proposal(self.proposals.get(from_core(at)).clone()),
-            };
+            let entry = to_entry(entry, || self.proposals.get(from_core(at)).clone());
             let len = payload_len(&entry);
             if len > budget && !entries.is_empty() {
                 break;
@@ -171,5 +181,13 @@ impl Replica {
                 self.proposals.insert(from_core(at), proposal);
             }
         }
+    }
+}
+
+fn to_entry<P>(entry: LogEntry, proposal: impl FnOnce() -> P) -> Entry<P> {
+    match entry {
+        LogEntry::Term(term) => Entry::Term(term.get()),
+        LogEntry::ClusterConfig(config) => Entry::Configuration(from_config(&config)),
+        LogEntry::Command => Entry::Proposal(proposal()),
     }
 }

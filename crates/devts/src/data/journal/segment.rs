@@ -59,7 +59,11 @@ impl Segment {
         self.len = self.len.max(end + zeros);
         let written = match zeros {
             0 => self.file.write_at(self.end, frame),
-            _ => self.file.write_at(self.end, &[frame, &vec![0; zeros as usize]].concat()),
+            _ => {
+                let mut padded = vec![0; frame.len() + zeros as usize];
+                padded[..frame.len()].copy_from_slice(frame);
+                self.file.write_at(self.end, &padded)
+            }
         };
         let synced = written.and_then(|()| self.file.sync());
         match &synced {
