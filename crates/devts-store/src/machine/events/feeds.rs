@@ -8,6 +8,8 @@ use crate::support::sync::lock;
 use devts::{Event, Feed};
 use std::any::Any;
 use std::sync::Mutex;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::{Acquire, Release};
 
 /// How far the subscribers of one prefix may fall behind. The events of a batch are queued at once, so it is
 /// twice the size of the largest batch of commands.
@@ -19,7 +21,11 @@ const ITEM_BYTES: usize = 128;
 
 /// Shared by a node, its handles and the thread of its disk machine.
 #[derive(Default)]
-pub(crate) struct Feeds(Mutex<State>);
+pub(crate) struct Feeds {
+    state: Mutex<State>,
+    /// Whether `by_type` has any listeners. Each command asks, and usually needs no lock for that.
+    has_listeners: AtomicBool,
+}
 
 #[derive(Default)]
 struct State {
@@ -79,27 +85,28 @@ impl Feeds {
     where
         E: Event + Clone + Sync,
     {
-        let mut state = lock(&self.0);
+        let mut state = lock(&self.state);
         if state.is_closed {
             return Err(StoreError::Stopped);
         }
         if state.listeners::<E>().is_none() {
             state.by_type.push(Box::new(Listeners::<Announced<E>>::new(PREFIX_BYTES)));
+            self.has_listeners.store(true, Release);
         }
         Ok(state.listeners().expect("the type was added above").listen(prefix))
     }
 
     pub(super) fn is_wanted<E: Event + Clone + Sync>(&self, key: &[u8]) -> bool {
-        lock(&self.0).listeners::<E>().is_some_and(|listeners| listeners.is_watched(key))
+        lock(&self.state).listeners::<E>().is_some_and(|listeners| listeners.is_watched(key))
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        lock(&self.0).by_type.is_empty()
+        !self.has_listeners.load(Acquire)
     }
 
     /// Queues the events of one command. Returns how many older items subscribers have lost to them.
     pub(super) fn send(&self, command: &[Announcement]) -> u64 {
-        let state = &mut *lock(&self.0);
+        let state = &mut *lock(&self.state);
         let shed = if state.buffered_at_most > NODE_BYTES { state.clear_fullest_buffers() } else { 0 };
         let State { by_type, buffered_at_most, .. } = state;
         shed + by_type.iter().map(|listeners| listeners.send(command, buffered_at_most)).sum::<u64>()
@@ -107,28 +114,32 @@ impl Feeds {
 
     /// Reports to all subscribers that an unknown number of events is missing.
     pub(super) fn skip(&self) {
-        lock(&self.0).by_type.iter().for_each(|listeners| listeners.skip());
+        lock(&self.state).by_type.iter().for_each(|listeners| listeners.skip());
     }
 
     /// Forgets the subscribers that have been dropped, and returns the number of the others.
     pub(crate) fn prune(&self) -> usize {
         let mut total = 0;
-        lock(&self.0).by_type.retain_mut(|listeners| {
+        let mut state = lock(&self.state);
+        state.by_type.retain_mut(|listeners| {
             let subscribers = listeners.prune();
             total += subscribers;
             subscribers > 0
         });
+        self.has_listeners.store(total > 0, Release);
         total
     }
 
     /// Ends the present feeds after their buffered items.
     pub(crate) fn end_all(&self) {
-        lock(&self.0).by_type.clear();
+        let mut state = lock(&self.state);
+        state.by_type.clear();
+        self.has_listeners.store(false, Release);
     }
 
     /// Ends the present feeds, and refuses further subscribers.
     pub(crate) fn close(&self) {
-        lock(&self.0).is_closed = true;
+        lock(&self.state).is_closed = true;
         self.end_all();
     }
 }
