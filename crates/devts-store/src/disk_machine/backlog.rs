@@ -39,7 +39,7 @@ impl Backlog {
 
     /// Returns the index and the payload of the first commands.
     pub(crate) fn batch(&self) -> Vec<(u64, Bytes)> {
-        let mut batch = Vec::new();
+        let mut batch = Vec::with_capacity(self.commands.len().min(BATCH_BYTES / OVERHEAD));
         let mut bytes = 0;
         for command in &self.commands {
             batch.push((command.position.index, command.payload.clone()));

@@ -61,8 +61,8 @@ impl<'a> Batch<'a> {
         Ok(batch)
     }
 
-    pub(super) fn ids(&self) -> impl ExactSizeIterator<Item = u64> {
-        self.commands.iter().map(|command| command.id)
+    pub(super) fn ids(&self) -> Vec<u64> {
+        self.commands.iter().map(|command| command.id).collect()
     }
 
     pub(super) fn commands(&self, collector: Option<&Arc<Collector>>) -> impl Iterator<Item = (&[u8], At)> {

@@ -2,12 +2,11 @@
 //! blocks.
 
 use super::batch::Batch;
-use super::erased::{AnyDiskMachine, Undecodable, describe};
+use super::erased::{AnyDiskMachine, Replies, Undecodable, describe};
 use super::image::{FRAMING, Image, ImageReader};
 use super::position::FilePosition;
 use super::scan::{Scan, add_to_digest};
 use super::snapshot::Snapshot;
-use crate::machine::erased::AnyReply;
 use crate::machine::events::collector::Collector;
 use crate::machine::format::{catch, guard, panicked};
 use crate::raft::placement::InitialFiles;
@@ -66,8 +65,9 @@ pub enum Trial {
 
 /// The result of a batch.
 pub(crate) struct AppliedBatch {
-    /// Each reply with the id of its call.
-    pub(crate) replies: Vec<(u64, Box<dyn AnyReply>)>,
+    /// The id of the call of each reply.
+    pub(crate) ids: Vec<u64>,
+    pub(crate) replies: Replies,
     /// The size of the log entries that the batch has covered.
     pub(crate) bytes: usize,
     /// Whether the batch has ended with the first command of a period.
@@ -166,7 +166,7 @@ impl Engine {
     /// Makes the present files the initial state of the store of `founder`, or else of no store.
     pub(crate) fn assign_to(&mut self, founder: Option<DiskId>) -> Outcome<()> {
         let position = FilePosition { founder, ..FilePosition::default() };
-        self.machine.apply(&mut std::iter::empty(), &position.encode()).map_err(failed("apply"))?;
+        _ = self.machine.apply(&mut std::iter::empty(), &position.encode()).map_err(failed("apply"))?;
         self.files.applied = position;
         self.sync()
     }
@@ -210,7 +210,7 @@ impl Engine {
         }
         self.files.applied = batch.position;
         let Batch { bytes, starts_period, .. } = batch;
-        Ok(Ok(AppliedBatch { replies: ids.zip(replies).collect(), bytes, starts_period }))
+        Ok(Ok(AppliedBatch { ids, replies, bytes, starts_period }))
     }
 
     /// A failure is never retried, because a second fsync can succeed although the data is lost.

@@ -10,10 +10,13 @@ use std::fmt;
 
 pub(crate) type EncodedCommands<'a, 'b> = &'a mut dyn Iterator<Item = (&'b [u8], At)>;
 
+/// The replies to a batch. Each is boxed only when it is taken, because most nodes have no caller for it.
+pub(crate) type Replies = Box<dyn ExactSizeIterator<Item = Box<dyn AnyReply>> + Send>;
+
 /// The object-safe counterpart of [`DiskMachine`].
 pub(crate) trait AnyDiskMachine: Send {
     fn applied(&mut self) -> Result<Option<Vec<u8>>>;
-    fn apply(&mut self, batch: EncodedCommands<'_, '_>, position: &[u8]) -> Result<Vec<Box<dyn AnyReply>>>;
+    fn apply(&mut self, batch: EncodedCommands<'_, '_>, position: &[u8]) -> Result<Replies>;
     fn sync(&mut self) -> Result;
     fn snapshot(&mut self) -> Result<Snapshot>;
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result;
@@ -42,13 +45,13 @@ impl<D: DiskMachine> AnyDiskMachine for D {
         DiskMachine::applied(self)
     }
 
-    fn apply(&mut self, batch: EncodedCommands<'_, '_>, position: &[u8]) -> Result<Vec<Box<dyn AnyReply>>> {
+    fn apply(&mut self, batch: EncodedCommands<'_, '_>, position: &[u8]) -> Result<Replies> {
         let mut decoded = Vec::with_capacity(batch.size_hint().0);
         for (command, at) in batch {
             decoded.push((decode(command).map_err(|why| Undecodable { index: at.index(), why })?, at));
         }
         let replies = DiskMachine::apply(self, decoded, position)?;
-        Ok(replies.into_iter().map(|reply| Box::new(reply) as Box<dyn AnyReply>).collect())
+        Ok(Box::new(replies.into_iter().map(|reply| Box::new(reply) as Box<dyn AnyReply>)))
     }
 
     fn sync(&mut self) -> Result {

@@ -95,8 +95,8 @@ impl<D: DiskMachine, S: State, F: Fn(&mut D) -> Result<S> + Send + Sync> Engine 
         if replies.len() != len {
             return Err(Rule::REPLIES.broken(format!("{len} commands have {} replies", replies.len())));
         }
-        zip(&replies, &collectors)
-            .map(|(reply, collector)| Ok(describe(reply, &collector.take().map_err(Error::msg)?)))
+        zip(replies, &collectors)
+            .map(|(reply, collector)| Ok(describe(&reply, &collector.take().map_err(Error::msg)?)))
             .collect()
     }
 

@@ -85,6 +85,11 @@ impl Callers {
         !self.has_waiting() && self.sent.is_empty() && !self.has_paused_calls()
     }
 
+    /// Returns whether a command of this node may be in the Raft log.
+    pub(crate) fn awaits_replies(&self) -> bool {
+        !self.sent.is_empty()
+    }
+
     fn has_waiting(&self) -> bool {
         self.arrivals.is_some() || self.next_waiting().is_some()
     }

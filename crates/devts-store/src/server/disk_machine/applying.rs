@@ -17,6 +17,7 @@ use crate::storage::encoded::BaseState;
 use crate::storage::record::Position;
 use crate::support::logging::log_line;
 use log::Level;
+use std::iter::zip;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::applying";
@@ -173,12 +174,15 @@ impl Server {
     ) {
         let worker = self.common.host.worker();
         match applied {
-            Ok(AppliedBatch { replies, bytes, starts_period }) => {
+            Ok(AppliedBatch { ids, replies, bytes, starts_period }) => {
                 worker.full_disk = None;
                 worker.unsynced_bytes += bytes;
                 worker.sample_after_batch(bytes, starts_period, cx);
                 self.common.machine.announcer.on_applied(worker.files.applied.index, events, cx);
-                replies.into_iter().for_each(|(id, reply)| self.common.machine.callers.on_applied(id, reply));
+                let callers = &mut self.common.machine.callers;
+                if callers.awaits_replies() {
+                    zip(ids, replies).for_each(|(id, reply)| callers.on_applied(id, reply));
+                }
             }
             Err(NoSpace { why, command }) => {
                 worker.sampler.on_disk_full(cx);
