@@ -22,8 +22,12 @@ const RESTING_LEN: usize = 16 << 20;
 /// The size of state that turns encode per sample, on average. A state of three times this size is encoded
 /// for every third sample, and the other samples come from a replay on another thread.
 const ROUTINE_LEN: usize = 2 << 20;
-/// Up to this size, encoding the running state in a turn is far less work than a replay of its commands.
+/// If the last compaction has measured at most this size, encoding the running state in a turn is far less
+/// work than a replay of its commands.
 const SMALL_STATE: usize = 64 << 10;
+/// One in this many compactions of a small state is checked with a replay. Samples alone would check only the
+/// last few commands of a busy store, and so could miss a field that is not serialized.
+const CHECKED_ONE_IN: u32 = 8;
 /// The largest state that a turn encodes, unless a backup needs a state that is known to have diverged.
 const EXCEPTIONAL_LEN: usize = 32 << 20;
 /// The period of the samples doubles when the state reaches twice this size, and again with each further
@@ -54,6 +58,8 @@ pub(crate) struct Compaction {
     /// they all differ from the running state, so they alone would never reveal a field that is not
     /// serialized.
     replayed_samples: usize,
+    /// The number of compactions of a small state since one was checked with a replay.
+    unchecked: u32,
     /// The last command, and when to sample the state after it if no other command follows.
     idle: (u64, Option<Duration>),
 }
@@ -71,13 +77,6 @@ fn running_len(encoded: &EncodedMachine) -> usize {
 /// Returns whether the running state is small enough for a turn to encode it occasionally.
 pub(super) fn can_encode_in_turn(encoded: &EncodedMachine) -> bool {
     running_len(encoded) <= EXCEPTIONAL_LEN
-}
-
-/// Returns the source for a compaction that takes no sample. A replay applies every command a second time, so
-/// it is used only to keep a larger state out of the turns.
-fn cheapest_source(running: &DecodedMachine, encoded: &EncodedMachine) -> Source {
-    let is_small = encoded.state_len() <= SMALL_STATE && running_len(encoded) <= ROUTINE_LEN;
-    is_small.then(|| running.encode().ok()).flatten().map_or(Source::Replay, Source::Served)
 }
 
 /// A compaction to start.
@@ -110,11 +109,20 @@ impl Compaction {
                 Some(NextCompaction { index, source, takes_sample: true })
             }
             None if has_skipped || self.is_due(encoded, now) => {
-                let source = cheapest_source(running, encoded);
+                let source = self.choose_source(running, encoded);
                 Some(NextCompaction { index: encoded.last(), source, takes_sample: false })
             }
             None => None,
         }
+    }
+
+    /// Returns the source for a compaction that takes no sample. A replay applies every command a second
+    /// time, but keeps a larger state out of the turns.
+    fn choose_source(&mut self, running: &DecodedMachine, encoded: &EncodedMachine) -> Source {
+        let is_small = encoded.state_len() <= SMALL_STATE && running_len(encoded) <= ROUTINE_LEN;
+        let Some(served) = is_small.then(|| running.encode().ok()).flatten() else { return Source::Replay };
+        self.unchecked = (self.unchecked + 1) % CHECKED_ONE_IN;
+        if self.unchecked == 0 { Source::ServedAndReplay(served) } else { Source::Served(served) }
     }
 
     pub(super) fn succeeded(&mut self, index: u64, started: Duration, now: Duration) {

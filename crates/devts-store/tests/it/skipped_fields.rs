@@ -1,5 +1,5 @@
-//! Tests a state machine that depends on a field which it does not serialize, with a state that is too large
-//! to be encoded for every sample.
+//! Tests a state machine that depends on a field which it does not serialize, where samples alone can miss
+//! that: its state is too large to be encoded for each of them, or is compacted many times between two.
 
 use crate::hosts::{SECOND, start_all, start_in, stop_all, with_hosts};
 use crate::logs;
@@ -25,6 +25,7 @@ enum Entry {
     SetPrice(u64),
     Sell,
     Grow(Bytes),
+    Noise(Bytes),
 }
 
 impl Machine for Till {
@@ -37,6 +38,7 @@ impl Machine for Till {
             Entry::SetPrice(price) => self.price = price,
             Entry::Sell => self.revenue += self.price,
             Entry::Grow(bytes) => self.ballast.push(bytes),
+            Entry::Noise(_) => {}
         }
     }
 }
@@ -62,6 +64,25 @@ fn skipped_field_is_reported_while_the_store_is_busy() {
             tills[0].apply(Entry::Sell).await?;
             world.sleep(10 * SECOND).await;
         }
+        assert_eq!(logs::count(WARNING), 3);
+        stop_all(&tills).await
+    });
+}
+
+#[test]
+fn skipped_field_of_a_small_state_is_reported_although_compactions_follow_its_use() {
+    with_hosts(1, async |world, hosts| {
+        logs::capture();
+        let tills = start_all::<Till>(&hosts[..3]).await?;
+        tills[0].apply(Entry::SetPrice(7)).await?;
+        for _ in 0..8 {
+            world.sleep(SECOND).await;
+            tills[0].apply(Entry::Sell).await?;
+            for _ in 0..2 {
+                tills[0].apply(Entry::Noise(vec![0; 600_000].into())).await?;
+            }
+        }
+        world.sleep(SECOND).await;
         assert_eq!(logs::count(WARNING), 3);
         stop_all(&tills).await
     });
