@@ -264,7 +264,7 @@ def replace_under_writes(cluster):
     with repeating(0.005, lambda: write(leader)), repeating(0.005, lambda: write(follower)):
         cluster.start(replaced)
         cluster.wait_until_ready(replaced)
-        time.sleep(3)  # includes the checkpoint that the snapshot has held back
+        time.sleep(11)  # includes the checkpoint that the snapshot has held back
     report(f"failures in {len(waits)} writes", len(errors), "", 0)
     report("slowest write", max(waits), " s", 1)
     cluster.check_rows(replaced)

@@ -197,7 +197,7 @@ impl<M: Machine> Store<M> {
         Store { server: Mutex::new(server), machine: PhantomData }
     }
 
-    pub(super) fn server(&mut self) -> Checked<'_> {
+    pub(crate) fn server(&mut self) -> Checked<'_> {
         Checked(self.unchecked_server())
     }
 

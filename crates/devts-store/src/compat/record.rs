@@ -13,7 +13,7 @@ enum Format1<'a, Entries = Cow<'a, [Entry]>> {
     Append { after: u64, entries: Entries },
 }
 
-/// Returns a value with the encoding of a [`Record::Append`], whose entries stay where they are.
+/// Returns a value with the encoding of a [`Record::Append`], without cloning the entries.
 pub(crate) fn borrowed_append(after: u64, entries: &[Entry<&Proposal>]) -> impl Serialize {
     Format1::Append { after, entries }
 }

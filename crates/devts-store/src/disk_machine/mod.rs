@@ -114,8 +114,8 @@ pub trait DiskMachine: Send + 'static {
 
     /// Makes everything that has been applied durable.
     ///
-    /// The store calls this every 10 s or after 8 MiB of commands, and more often on a nearly full volume. It
-    /// keeps the commands until then, and after a crash applies those that the files have lost.
+    /// The store calls this after 10 s, 1 000 batches or 8 MiB of commands, and more often on a nearly full
+    /// volume. It keeps the commands until then, and after a crash applies those that the files have lost.
     ///
     /// An error stops the node even on a full disk, because a second fsync can succeed although the data is
     /// lost.

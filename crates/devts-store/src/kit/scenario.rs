@@ -56,7 +56,8 @@ fn add_nodes(sim: &mut Sim<Node>, testbed: Arc<Testbed>) -> Run {
     sim.joining(NODES, move |place| {
         testbed.hosts[place.node()].with(Host::end_process);
         let disk = place.runtime().disk("raft".as_ref()).expect("simulated disks always open");
-        let store = Store::on(disk).disk_machine(Checked::new(&testbed, place.node()));
+        let mut store = Store::on(disk).disk_machine(Checked::new(&testbed, place.node()));
+        store.server().sync_often();
         devts::join(place.seeds(), store).expect(NODES)
     })
 }

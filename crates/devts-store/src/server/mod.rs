@@ -117,6 +117,12 @@ impl Server {
         self.common.host = Host::on_disk(machine, self.common.machine_type);
     }
 
+    /// Makes the store sync its disk machine as often as the test kit needs.
+    #[cfg(feature = "sim")]
+    pub(crate) fn sync_often(&mut self) {
+        self.common.host.worker().is_under_test = true;
+    }
+
     /// Returns the index of the last applied entry, or 0 if this node has no replica.
     pub(crate) fn applied(&self) -> u64 {
         self.phase.replica().map_or(0, Replica::applied)

@@ -1,6 +1,6 @@
 //! Counts the syncs, replays and checkpoints that commands cause beside their own work.
 
-use crate::disk_machine::{Instance, directory};
+use crate::disk_machine::{Instance, UNTIL_SYNCED, directory};
 use crate::hosts::{SECOND, start_all, stop_all, with_hosts};
 use bytes::Bytes;
 use devts::Result;
@@ -45,11 +45,11 @@ fn journal_mib(host: &sim::Machine) -> Result<u64> {
 }
 
 #[test]
-fn disk_machine_is_synced_every_ten_seconds_and_after_8_mib() {
+fn disk_machine_is_synced_after_ten_seconds_8_mib_or_1000_batches() {
     with_hosts(1, async |world, hosts| {
         let node = Instance::start_expecting(&hosts[0], 1).await?;
         node.store.apply("first".into()).await?;
-        world.sleep(20 * SECOND).await;
+        world.sleep(2 * UNTIL_SYNCED).await;
         let syncs = Shared::<u32>::default();
         let counter = syncs.clone();
         node.before("sync", move || {
@@ -66,8 +66,13 @@ fn disk_machine_is_synced_every_ten_seconds_and_after_8_mib() {
         node.fill(90).await?;
         assert_eq!(syncs.with(|count| *count), 4, "after 8 MiB");
 
-        world.sleep(11 * SECOND).await;
-        assert_eq!(syncs.with(|count| *count), 5, "for the last commands");
+        for _ in 0..1000 {
+            node.store.apply("small".into()).await?;
+        }
+        assert_eq!(syncs.with(|count| *count), 5, "after 1 000 batches");
+
+        world.sleep(UNTIL_SYNCED).await;
+        assert_eq!(syncs.with(|count| *count), 6, "for the last commands");
         Ok(())
     });
 }
@@ -88,7 +93,7 @@ fn small_state_is_compacted_without_applying_its_commands_again() {
         for store in start_all::<Sum<true>>(&hosts[..3]).await? {
             assert_eq!(store.read(|sum| sum.0).await?, 51 * COMMAND_BYTES);
         }
-        assert!(APPLICATIONS.load(Relaxed) < 3 * 25, "the restart has not used a compacted state");
+        assert!(APPLICATIONS.load(Relaxed) < 3 * 25, "a restart should replay only the last commands");
         Ok(())
     });
 }

@@ -23,7 +23,7 @@ const ITEM_BYTES: usize = 128;
 #[derive(Default)]
 pub(crate) struct Feeds {
     state: Mutex<State>,
-    /// Whether `by_type` has any listeners. Each command asks, and usually needs no lock for that.
+    /// Whether `by_type` has any listeners. It is read for each command, and so is outside of the lock.
     has_listeners: AtomicBool,
 }
 

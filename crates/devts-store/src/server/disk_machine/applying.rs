@@ -25,10 +25,15 @@ const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::applying";
 /// The machine is synced after this time, which bounds the work of a restart. No command is applied during a
 /// sync, and the Raft log has made the commands durable already, so syncs should be rare.
 const SYNC_INTERVAL: Duration = Duration::from_secs(10);
-/// The interval on a nearly full volume, where a storage engine may reuse freed space only after a sync.
-const SYNC_INTERVAL_NEAR_RESERVE: Duration = Duration::from_secs(1);
+/// The interval in the test kit, and on a nearly full volume, where a storage engine may reuse freed space
+/// only after a sync.
+const SHORT_SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// The machine is also synced after commands of this size, because they stay in memory until then.
 const SYNC_BYTES: usize = 8 << 20;
+/// It is also synced after this many batches, because the files of a storage engine grow with each
+/// transaction until then. A sync delays the callers of about one batch, which is too few to raise the 99th
+/// percentile.
+const SYNC_BATCHES: usize = 1000;
 /// How long, and up to which size, a busy follower collects commands for one batch.
 const GATHERING: Duration = Duration::from_millis(10);
 const GATHERED_BYTES: usize = 512 << 10;
@@ -120,6 +125,7 @@ impl Worker {
             self.jobs.run(cx, Engine::sync, |server, cx, ()| {
                 let worker = server.common.host.worker();
                 worker.unsynced_bytes = 0;
+                worker.unsynced_batches = 0;
                 worker.synced_at = Some(cx.now());
             });
         } else if self.should_start_subscribers(&machine.announcer) {
@@ -140,10 +146,13 @@ impl Worker {
             return false;
         }
         let (interval, max_bytes) = match &self.near_reserve {
-            Some(near) => (SYNC_INTERVAL_NEAR_RESERVE, near.sync_bytes),
+            Some(near) => (SHORT_SYNC_INTERVAL, near.sync_bytes),
+            None if self.is_under_test => (SHORT_SYNC_INTERVAL, SYNC_BYTES),
             None => (SYNC_INTERVAL, SYNC_BYTES),
         };
-        self.unsynced_bytes >= max_bytes || self.synced_at.is_none_or(|at| cx.now() >= at + interval)
+        self.unsynced_bytes >= max_bytes
+            || self.unsynced_batches >= SYNC_BATCHES
+            || self.synced_at.is_none_or(|at| cx.now() >= at + interval)
     }
 
     fn start_batch(&mut self, machine: &RunningMachine, cx: &Cx) {
@@ -177,6 +186,7 @@ impl Server {
             Ok(AppliedBatch { ids, replies, bytes, starts_period }) => {
                 worker.full_disk = None;
                 worker.unsynced_bytes += bytes;
+                worker.unsynced_batches += 1;
                 worker.sample_after_batch(bytes, starts_period, cx);
                 self.common.machine.announcer.on_applied(worker.files.applied.index, events, cx);
                 let callers = &mut self.common.machine.callers;

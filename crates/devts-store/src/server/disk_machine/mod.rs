@@ -64,10 +64,13 @@ pub(super) struct Worker {
     backlog: Backlog,
     /// The base of the map when it was read from the disk or from a snapshot.
     initial_base: u64,
-    /// The size of the commands that were applied since the last sync.
+    /// The size of the commands that were applied since the last sync, and the number of their batches.
     unsynced_bytes: usize,
+    unsynced_batches: usize,
     /// When the last sync has completed.
     synced_at: Option<Duration>,
+    /// Set by the test kit, whose faults follow each other too quickly to meet a rare sync.
+    pub(super) is_under_test: bool,
     full_disk: Option<FullDisk>,
     near_reserve: Option<NearReserve>,
     waiters: OwnedWaiters,

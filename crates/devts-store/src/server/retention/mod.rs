@@ -31,7 +31,8 @@ const CHECKPOINT: u64 = 16 << 20;
 const LATE_CHECKPOINT: u64 = 24 << 20;
 const FEW_UNSYNCED: usize = 1 << 20;
 /// A checkpoint delays commits by several fsyncs, however small the state is. So for this long after one, the
-/// journal of any store may grow to [`CHECKPOINT`]. A restart then replays at most this much more work.
+/// journal of any store may grow to [`CHECKPOINT`]. That adds at most the commands of one rest to
+/// the work of a restart.
 const CHECKPOINT_REST: Duration = Duration::from_secs(1);
 /// The maximum size of the entries in one file. It matches the largest group commit, so that the retained log
 /// keeps up with the journal.

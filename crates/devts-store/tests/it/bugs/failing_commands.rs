@@ -1,7 +1,7 @@
 //! A command that makes `apply` fail on every replica, and how an operator gets past it.
 
 use super::{Bug, DELAYED_POISON, Instance, KINDS, Kind, Setup, id_in};
-use crate::disk_machine::ledger::POISON;
+use crate::disk_machine::{UNTIL_SYNCED, ledger::POISON};
 use crate::disk_machine::{directory, power_cycle, wipe};
 use crate::hosts::{SECOND, with_hosts};
 use crate::logs;
@@ -51,7 +51,7 @@ fn skipped_command_stays_skipped_without_the_variable_and_with_a_corrected_binar
             let rebooted = reboot(world, &hosts[..3]);
             let instances = Setup { skip, ..buggy }.start_all(&rebooted).await?;
             instances[1].add("after").await?;
-            world.sleep(5 * SECOND).await;
+            world.sleep(UNTIL_SYNCED + 4 * SECOND).await;
             assert_eq!(logs::count("skipped command"), 3);
             assert_eq!(logs::count("no longer needs DEVTS_SKIP"), 3);
 

@@ -2,8 +2,8 @@
 //! instances, and an operator does only what their errors say.
 
 use super::{Bug, Instance, KINDS, Kind, Setup, UNLUCKY, id_in};
-use crate::disk_machine::ledger::POISON;
 use crate::disk_machine::wipe;
+use crate::disk_machine::{UNTIL_SYNCED, ledger::POISON};
 use crate::from_seeds::from_seeds;
 use crate::hosts::{SECOND, with_hosts};
 use crate::recovery::{not_running, wait_until_each};
@@ -131,7 +131,7 @@ impl Site<'_> {
         if self.kind == Kind::Disk {
             instance.edit_by_hand();
             instance.add("synced with the edit").await.unwrap();
-            self.world.sleep(2 * SECOND).await;
+            self.world.sleep(UNTIL_SYNCED).await;
         }
         for _ in 0..3 {
             self.inject_fault(rng).await;

@@ -1,8 +1,8 @@
 //! Files of a disk machine that do not match the Raft log next to them.
 
 use super::ledger::{self, FILE, Hook, Ledger};
-use super::{Instance, directory, power_cycle, wipe};
-use crate::hosts::{SECOND, with_hosts};
+use super::{Instance, UNTIL_SYNCED, directory, power_cycle, wipe};
+use crate::hosts::with_hosts;
 use crate::logs;
 use devts::data::DataError;
 use devts::errors::JoinError;
@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 pub(super) async fn fill_past_a_checkpoint(world: &World, node: &Instance) -> Result {
     for _ in 0..2 {
         node.fill(2).await?;
-        world.sleep(2 * SECOND).await;
+        world.sleep(UNTIL_SYNCED).await;
     }
     Ok(())
 }

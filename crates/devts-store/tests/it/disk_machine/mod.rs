@@ -31,9 +31,13 @@ use futures_util::future::try_join_all;
 use ledger::{COSTLY, Hook, Ledger};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 /// The bytes that the simulated disk charges for an fsync.
 pub(crate) const SYNC_BYTES: u64 = 4096;
+
+/// After this time, every machine has synced the commands that it has applied.
+pub(crate) const UNTIL_SYNCED: Duration = Duration::from_secs(11);
 
 pub(crate) struct Instance {
     pub(crate) store: StoreHandle<OnDisk<Ledger>>,

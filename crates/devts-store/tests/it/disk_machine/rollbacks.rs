@@ -1,7 +1,7 @@
 //! Files of a disk machine that are ahead of their Raft log, after a restart or because it was rolled back.
 
 use super::files::fill_past_a_checkpoint;
-use super::{Instance, directory, power_cycle, wipe};
+use super::{Instance, UNTIL_SYNCED, directory, power_cycle, wipe};
 use crate::hosts::{SECOND, with_hosts};
 use crate::logs;
 use devts::Result;
@@ -50,7 +50,7 @@ async fn append(world: &World, node: &Instance, entry: &'static str, count: usiz
     for _ in 0..count {
         node.store.apply(entry.into()).await?;
     }
-    world.sleep(2 * SECOND).await;
+    world.sleep(UNTIL_SYNCED).await;
     Ok(())
 }
 
