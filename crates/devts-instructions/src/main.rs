@@ -48,7 +48,7 @@ const LOADS: [(&str, u64); 12] = [
     ("local read", 20_000),
 ];
 
-/// The workloads whose allocations are counted too, each with its index in [`LOADS`].
+/// The counts of allocations, each with the index of its workload of commands in [`LOADS`].
 const ALLOCATIONS: [(&str, usize); 2] =
     [("allocations of a command", 7), ("allocations of a command, 1024 at a time", 8)];
 

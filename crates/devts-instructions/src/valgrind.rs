@@ -28,7 +28,7 @@ impl Unit {
         }
     }
 
-    /// Allocations keep a decimal, because one more of them can exceed the tolerance.
+    /// Allocations keep a decimal, because rounding a small count would exceed the tolerance.
     fn round(self, count: f64) -> f64 {
         match self {
             Unit::Instructions => count.round(),
