@@ -58,8 +58,9 @@ async fn connect(endpoints: &str) -> Result<Vec<KvClient>> {
 
 /// Returns the median figure of each cluster, and the median of their ratios.
 fn medians(rounds: &[[Sample; 2]], figure: fn(&Sample) -> f64) -> [f64; 3] {
-    let median = |of: &dyn Fn(f64, f64) -> f64| {
-        let mut values = Vec::from_iter(rounds.iter().map(|[ours, theirs]| of(figure(ours), figure(theirs))));
+    let median = |combine: &dyn Fn(f64, f64) -> f64| {
+        let mut values =
+            Vec::from_iter(rounds.iter().map(|[ours, theirs]| combine(figure(ours), figure(theirs))));
         values.sort_by(f64::total_cmp);
         values[values.len() / 2]
     };
