@@ -9,7 +9,6 @@ use devts_store::{At, Machine, StoreHandle};
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-const COMMAND_BYTES: usize = 100_000;
 const MIB: u64 = 1 << 20;
 
 /// How often any `Sum<true>` has applied a command. Only one test uses that type.
@@ -30,9 +29,9 @@ impl<const IS_COUNTED: bool> Machine for Sum<IS_COUNTED> {
     }
 }
 
-async fn write<M: Machine<Command = Bytes>>(store: &StoreHandle<M>, commands: usize) -> Result {
+async fn write<M: Machine<Command = Bytes>>(store: &StoreHandle<M>, commands: usize, len: usize) -> Result {
     for _ in 0..commands {
-        store.apply(vec![0; COMMAND_BYTES].into()).await?;
+        store.apply(vec![0; len].into()).await?;
     }
     Ok(())
 }
@@ -81,17 +80,17 @@ fn disk_machine_is_synced_after_ten_seconds_8_mib_or_1000_batches() {
 fn small_state_is_compacted_without_applying_its_commands_again() {
     with_hosts(1, async |world, hosts| {
         let stores = start_all::<Sum<true>>(&hosts[..3]).await?;
-        write(&stores[0], 1).await?; // the first command starts a sample, which is replayed
+        write(&stores[0], 1, 100_000).await?; // the first command starts a sample, which is replayed
         world.sleep(SECOND).await;
         APPLICATIONS.store(0, Relaxed);
 
-        write(&stores[0], 50).await?;
+        write(&stores[0], 50, 100_000).await?;
         world.sleep(SECOND).await;
         assert_eq!(APPLICATIONS.swap(0, Relaxed), 3 * 50);
 
         stop_all(&stores).await?;
         for store in start_all::<Sum<true>>(&hosts[..3]).await? {
-            assert_eq!(store.read(|sum| sum.0).await?, 51 * COMMAND_BYTES);
+            assert_eq!(store.read(|sum| sum.0).await?, 51 * 100_000);
         }
         assert!(APPLICATIONS.load(Relaxed) < 3 * 25, "a restart should replay only the last commands");
         Ok(())
@@ -102,14 +101,14 @@ fn small_state_is_compacted_without_applying_its_commands_again() {
 fn checkpoint_waits_for_a_second_after_the_last_one_or_for_16_mib() {
     with_hosts(1, async |world, hosts| {
         let stores = start_all::<Sum<false>>(&hosts[..3]).await?;
-        write(&stores[0], 50).await?;
-        assert_eq!(journal_mib(&hosts[0])?, 0, "the first checkpoint is due at 4 MiB");
-
-        write(&stores[0], 100).await?;
-        assert_eq!(journal_mib(&hosts[0])?, 10);
-
-        write(&stores[0], 120).await?;
-        assert_eq!(journal_mib(&hosts[0])?, 5, "the second checkpoint is due at 16 MiB");
+        let journal_after = async |commands| {
+            write(&stores[0], commands, 1_000_000).await?;
+            world.sleep(SECOND / 10).await;
+            journal_mib(&hosts[0])
+        };
+        assert_eq!(journal_after(5).await?, 0, "the first checkpoint is due at 4 MiB");
+        assert_eq!(journal_after(11).await?, 10);
+        assert_eq!(journal_after(12).await?, 5, "the second checkpoint is due at 16 MiB");
 
         world.sleep(2 * SECOND).await;
         assert_eq!(journal_mib(&hosts[0])?, 0, "the third checkpoint needs no further command");

@@ -121,13 +121,8 @@ impl Worker {
     fn start_next_job(&mut self, machine: &RunningMachine, cx: &Cx) {
         if self.must_measure_files() {
             self.measure_files(cx);
-        } else if self.is_sync_due(cx) {
-            self.jobs.run(cx, Engine::sync, |server, cx, ()| {
-                let worker = server.common.host.worker();
-                worker.unsynced_bytes = 0;
-                worker.unsynced_batches = 0;
-                worker.synced_at = Some(cx.now());
-            });
+        } else if self.may_sync() && self.is_sync_due(cx) {
+            self.sync(cx);
         } else if self.should_start_subscribers(&machine.announcer) {
             self.start_subscribers(cx);
         } else if self.backlog.first().is_some() {
@@ -140,11 +135,21 @@ impl Worker {
         }
     }
 
+    /// A failed sync would stop the node, so none is attempted on a disk that is known to be full.
+    pub(super) fn may_sync(&self) -> bool {
+        self.files.synced != self.files.applied && self.full_disk.is_none()
+    }
+
+    pub(super) fn sync(&mut self, cx: &Cx) {
+        self.jobs.run(cx, Engine::sync, |server, cx, ()| {
+            let worker = server.common.host.worker();
+            worker.unsynced_bytes = 0;
+            worker.unsynced_batches = 0;
+            worker.synced_at = Some(cx.now());
+        });
+    }
+
     fn is_sync_due(&self, cx: &Cx) -> bool {
-        // A failed sync would stop the node, so none is attempted on a disk that is known to be full.
-        if self.files.synced == self.files.applied || self.full_disk.is_some() {
-            return false;
-        }
         let (interval, max_bytes) = match &self.near_reserve {
             Some(near) => (SHORT_SYNC_INTERVAL, near.sync_bytes),
             None if self.is_under_test => (SHORT_SYNC_INTERVAL, SYNC_BYTES),

@@ -44,6 +44,11 @@ impl Worker {
         if let Some(error) = refusal.or_else(|| is_overloaded.then(|| self.timeout_error(Some(member)))) {
             return member.then(cx, ready(Err(error)), then);
         }
+        // The map keeps all unsynced commands, and would carry them although the image has their effects. A
+        // sync that waits for a running batch is left out, because that batch may find the disk full.
+        if self.may_sync() && self.jobs.is_idle() {
+            self.sync(cx);
+        }
         let finish = member.epoch.guard_member(|member, common, cx, pinned| {
             let image = common.host.worker().check_image(pinned, member, cx);
             then(member, common, cx, image.map(Some))
