@@ -15,8 +15,8 @@ use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, put};
 use axum::{Router, extract::rejection::PathRejection};
-use devts::{Member, ctrl_c};
-use devts_examples::{argument, kept, meet, run, web};
+use devts::{Member, Process, ctrl_c};
+use devts_examples::{argument, kept, run, start_process, web};
 use devts_nodes::page::{Page, same_site, this_machine};
 use devts_nodes::{Kv, KvError, KvHandle, WriteError};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
@@ -41,11 +41,11 @@ fn main() -> ExitCode {
         let http_port = listener.address().port();
         let metrics = PrometheusBuilder::new().install_recorder()?; // before `join`, to miss no metrics
         let directory = std::env::args().nth(3);
-        let join = |seed| kept(devts::join(seed, Kv::default()).runtime(runtime.clone()), directory.as_ref());
-        let node = meet(port, join).await?;
+        let join = |process: &Process| kept(process.join(Kv::default()), directory.as_ref());
+        let (process, node) = start_process(port, runtime.clone(), join).await?;
         log::info!("HTTP port {http_port}: open http://localhost:{http_port}/");
-        runtime.spawn(Box::pin(web::serve(runtime.clone(), listener, router(node.clone().into(), metrics))));
-        node.run_until(stop).await
+        runtime.spawn(Box::pin(web::serve(runtime.clone(), listener, router(node.into(), metrics))));
+        process.run_until(stop).await
     })
 }
 

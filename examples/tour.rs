@@ -8,7 +8,7 @@
 
 use devts::membership::PeerEvent;
 use devts::rt::Runtime;
-use devts::{Context, Event, Node, NodeHandle, NodeId, Result};
+use devts::{Context, Event, Node, NodeHandle, NodeId, Process, Result};
 use devts_examples::say;
 use serde::{Deserialize, Serialize};
 use std::process::{Child, Command, ExitCode, Stdio};
@@ -138,9 +138,10 @@ async fn tour() -> Result<bool> {
         true => say(format_args!("Three nodes in one cluster over TCP, all on {first}.\n")),
     }
 
-    let ann = devts::join((), Notebook::default()).runtime(first_runtime.clone()).await?;
-    let ben = devts::join(ann.address(), Notebook::default()).runtime(second_runtime.clone()).await?;
-    let cat = devts::join(ben.address(), Notebook::default()).runtime(first_runtime).await?;
+    let ann = Process::new(()).with_runtime(first_runtime.clone()).join(Notebook::default()).await?;
+    let ben =
+        Process::new(ann.address()).with_runtime(second_runtime.clone()).join(Notebook::default()).await?;
+    let cat = Process::new(ben.address()).with_runtime(first_runtime).join(Notebook::default()).await?;
     guide
         .show("1. Ann is the first, Ben joins through her, Cat through Ben. Each sees", "3 3 3", async || {
             Ok(format!("{} {} {}", ann.view().len(), ben.view().len(), cat.view().len()))
@@ -166,7 +167,7 @@ async fn tour() -> Result<bool> {
     let answer = ben.request(ann.id(), Multiply { a: 6, b: 7 }).await?;
     guide.show("4. Ben asks Ann for 6 times 7. She answers", "42", async || Ok(answer.to_string())).await?;
 
-    let late = devts::join(cat.address(), Notebook::default()).runtime(second_runtime).await?;
+    let late = Process::new(cat.address()).with_runtime(second_runtime).join(Notebook::default()).await?;
     let restored = notes(&late).await?;
     guide
         .show("5. Dan joins late, through Cat, and starts with her state", "tea at four", async || {
@@ -233,9 +234,9 @@ impl Drop for Process {
 
 async fn run_child(port: String) -> Result<bool> {
     let stop = devts::ctrl_c();
-    let node =
-        devts::join(port, Notebook::default()).runtime(devts_example_runtime::chosen()?).must_join().await?;
-    node.run_until(stop).await?;
+    let process = Process::new(port).with_runtime(devts_example_runtime::chosen()?);
+    process.join(Notebook::default()).must_join().await?;
+    process.run_until(stop).await?;
     Ok(true)
 }
 

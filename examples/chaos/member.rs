@@ -5,7 +5,7 @@ use devts::handlers::{Gap, Rejected};
 use devts::membership::{GUEST, Life};
 use devts::rt::Runtime;
 use devts::settings::Profile;
-use devts::{Bytes, Context, Error, Event, Node, NodeHandle, NodeId, Result};
+use devts::{Bytes, Context, Error, Event, Node, NodeHandle, NodeId, Process, Result};
 use devts_examples::argument;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -134,11 +134,11 @@ pub(crate) async fn live(runtime: Arc<dyn Runtime>) -> Result {
     let seeds: Vec<String> = std::env::args().skip(4).collect();
     let id = NodeId::new(id).ok_or_else(|| Error::msg("a node id must not be 0"))?;
     let is_founder = seeds.is_empty();
-    let member = devts::join(seeds, Member::new(Diary::create(&diary)?));
-    let member = member.node_id(id).profile(Profile::Local).runtime(runtime);
+    let process = Process::new(seeds).with_runtime(runtime);
+    let member = process.join(Member::new(Diary::create(&diary)?)).node_id(id).profile(Profile::Local);
     let node = if is_founder { member.await? } else { member.must_join().await? };
     node.with(|_, cx| cx.every(TICK, Member::tick)).await?;
-    node.run_until(read_commands(&node)).await
+    process.run_until(read_commands(&node)).await
 }
 
 /// Reads commands from stdin: any line stops the emitting. Returns at end of file, so that the process exits

@@ -39,7 +39,7 @@ pub fn run<F: Future<Output = Result>>(example: impl FnOnce(Arc<dyn Runtime>) ->
 }
 
 /// Starts a [`Process`] with the node that `join` adds to it. All local processes with the same `port` form
-/// one cluster, as [`meet`] describes.
+/// one cluster, in which the first process listens on that port.
 pub async fn start_process<N: Node>(
     port: u16,
     runtime: impl Runtime + Clone,
@@ -58,7 +58,7 @@ pub async fn start_process<N: Node>(
 ///
 /// If the first process exits, the next one to start founds a new cluster on `port`. The remaining members
 /// keep redialling that port, every few seconds with [`Profile::Local`], so the two clusters merge.
-pub async fn meet<N: Node>(
+async fn meet<N: Node>(
     port: u16,
     mut builder: impl FnMut(Option<u16>) -> Builder<N>,
 ) -> Result<NodeHandle<N>> {
