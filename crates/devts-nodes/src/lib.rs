@@ -91,6 +91,21 @@
 //! The [`store`] module describes leases, schedules and state machines. Nodes that hold no replica can use
 //! either map through [`RemoteKv`] and [`store::RemoteStore`].
 //!
+//! # The items by task
+//!
+//! | To | Start with | Related types |
+//! |---|---|---|
+//! | run all parts of a web service | [`Services`] | [`ServicesBuilder`] |
+//! | read and write the map | [`KvHandle`] | [`Writing`], [`WritingIf`], [`KvError`], [`WriteError`] |
+//! | follow its changes and lost writes | [`KvHandle::watch`], [`KvHandle::notices`] | [`Change`], [`Notice`], [`Overwrote`], [`Refusal`] |
+//! | configure it | [`Kv`], [`KvConfig`] | [`Limits`], [`Quota`], [`EvictionClass`], [`QuotaUsage`] |
+//! | use it from a script | [`RemoteKv`] | [`RemoteChanges`] |
+//! | inspect its data structure, or use that without a node | [`KvMap`] | [`Entry`], [`Version`], [`CausalContext`], [`Write`], [`Applied`], [`Snapshot`] |
+//! | run only rate limits, presence and topics | [`Hub`], [`HubHandle`] | [`HubError`] |
+//!
+//! The *manual* covers deployment and operation. It is not part of the packages: you find it in the directory
+//! `docs` of the source repository.
+//!
 //! # Feature flags
 //!
 //! - `axum`: enables `tower`, reads client addresses from axum's `ConnectInfo`, and makes

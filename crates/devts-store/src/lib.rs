@@ -77,19 +77,10 @@
 //!
 //! # The manual
 //!
-//! These pages of the repository describe the rules, the limits and the operation of a store:
-//!
-//! | Page | Topic |
-//! |---|---|
-//! | `docs/store.md` | State machines in memory |
-//! | `docs/disk-machines.md` | State machines in a storage engine |
-//! | `docs/store-guarantees.md` | What a store guarantees |
-//! | `docs/recipes.md` | Code for common tasks |
-//! | `docs/leadership.md` | Voters and the leader |
-//! | `docs/embedding.md` | A store inside your library, and moving from openraft |
-//! | `docs/operating.md` | Running a store in production |
-//! | `docs/bugs.md` | Recovering from a bug in a state machine |
-//! | `docs/backups.md` | Backups, restores and recovery |
+//! The manual is not part of the packages: you find it in the directory `docs` of the source repository. It
+//! has complete programs, the guarantees of a store, recipes for common tasks and a guide for moving from
+//! openraft. It also explains how to operate and back up a store, and how to recover from a bug in a state
+//! machine.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

@@ -10,6 +10,10 @@ pub use crate::config::NoSecurity as Security;
 pub use crate::diagnostics::stats::NodeCounters as Counted;
 pub use crate::sync::feed::FeedItem as Fed;
 
+// Superseded by `Process::run_until`.
+
+pub use crate::api::run::{run_until, try_run_until};
+
 // Items that are documented in a module.
 
 pub use crate::api::channel::{ChannelError, Open};

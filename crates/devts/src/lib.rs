@@ -92,15 +92,19 @@
 //! | define a node and its handlers | [`#[devts::node]`](macro@node), [`Node`], [`Context`] |
 //! | start nodes and join a cluster, configured by the environment | [`Process`], [`Builder`] |
 //! | embed devts in a library, configured in code | [`Process::new`] |
-//! | start a single node without a `Process` | [`join`] |
 //! | run across several hosts | [`Process::from_env`], [`security`] |
 //! | send events and list members | [`Cluster`] |
 //! | read or change the node's state from a task | [`NodeHandle::with`] |
 //! | subscribe to events from a task | [`Cluster::follow`] |
 //! | keep the state across restarts | [`Builder::data`], [`Process::path`] |
 //! | shut down gracefully | [`Process::run_until`] |
+//! | report readiness to a load balancer | [`Process::can_serve`] |
+//! | test under crashes and partitions | the module `sim`, with the feature of that name |
 //! | share state that each member owns, or broadcast to subscribers | [`parts`] |
 //! | write a reusable node | [`toolkit`], [`data`] |
+//!
+//! The *manual* has a tutorial, and covers deployment and operation. It is not part of the packages: you find
+//! it in the directory `docs` of the source repository.
 //!
 //! # Delivery guarantees
 //!
@@ -139,7 +143,7 @@
 //! | `with`, `call` | The closure does not run, unless its turn has started, in which case it runs to completion. |
 //! | `Context::unblock` | The closure still runs if the future has been polled. Its result is discarded. |
 //! | `stop` | The node still stops if the future has been polled. Wait for it with `stopped`. |
-//! | `run_until` | The node keeps running, unless it is already stopping. |
+//! | `run_until` | The nodes keep running, unless they are already stopping. |
 //! | `join` | The node stops, and releases its port unless other nodes of its process use it. |
 //! | all others, such as `Feed::next` and `Channel::recv` | Nothing is lost. |
 //!
@@ -225,7 +229,6 @@ pub use api::feed::Feed;
 pub use api::handle::NodeHandle;
 pub use api::macros::{Event, node, on};
 pub use api::node::Node;
-pub use api::run::{run_until, try_run_until};
 pub use config::Config;
 pub use devts_proto::NodeId;
 pub use diagnostics::{remote, stats, why};
@@ -248,9 +251,8 @@ pub use devts_tokio::Tokio;
 // The modules below only group re-exports. Their names avoid those of popular crates, such as `futures` and
 // `config`, because `use devts::*` would make paths into those crates ambiguous.
 
-/// Nodes built from closures, for small programs that do not need a [`Node`] type.
-///
-/// Start with [`app`].
+/// Implement [`Node`] instead. These items build a node from closures, starting with [`app`].
+#[doc(hidden)]
 pub mod closures {
     pub use crate::start::app::{App, AppNode, Cx, NewApp, app};
     pub use crate::start::state_slot::State;

@@ -119,11 +119,10 @@ fn run_to_completion(future: Pin<Box<dyn Future<Output = Result> + '_>>) -> Resu
     }
 }
 
-/// Returns a future that completes on ctrl-c or `SIGTERM`. Pass it to
-/// [`run_until`](crate::NodeHandle::run_until).
+/// Returns a future that completes on ctrl-c or `SIGTERM`, for a program that handles the signals itself.
 ///
-/// Choose this only for nodes without a `Process`, or to handle the signals yourself, because
-/// [`Process::run_until`](crate::Process::run_until) already handles them in a process from the environment.
+/// In a process from [`Process::from_env`](crate::Process::from_env), use
+/// [`Process::run_until`](crate::Process::run_until) instead, which already handles them.
 ///
 /// The signal handlers are installed by this call, not by the first poll, so call it before `join`. If a
 /// [`Process`](crate::Process) has already caught a signal, the first of these futures completes at once.
@@ -152,8 +151,9 @@ fn run_to_completion(future: Pin<Box<dyn Future<Output = Result> + '_>>) -> Resu
 /// # #[devts::node("quiet")] impl Node for Quiet {}
 /// # fn main() -> Result { devts::block_on(async {
 /// let stop = devts::ctrl_c();
-/// let node = devts::join(2233, Quiet).await?;
-/// node.run_until(stop).await
+/// let process = devts::Process::new(2233); // handles no signals
+/// process.join(Quiet).await?;
+/// process.run_until(stop).await
 /// # }) }
 /// ```
 pub fn ctrl_c() -> impl Future<Output = ()> + Send + 'static {

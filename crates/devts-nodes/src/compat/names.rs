@@ -2,6 +2,7 @@
 
 use crate::kv::map::KvMap;
 
+#[doc(hidden)]
 #[allow(deprecated, reason = "re-exported for source compatibility")]
 pub use super::kv::clock::Clock;
 pub use super::kv::clock::ClockTooFarAhead;
@@ -11,5 +12,6 @@ pub use crate::kv::context::CausalContext as Saw;
 pub use devts::FeedItem as Fed;
 
 /// The map of a `Kv` node.
+#[doc(hidden)]
 #[deprecated = "renamed to `KvMap`. For the Raft-based store, use `devts_nodes::store::Store`"]
 pub type Store = KvMap;

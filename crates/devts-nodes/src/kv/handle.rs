@@ -42,13 +42,89 @@ impl From<NodeHandle<Kv>> for KvHandle {
     }
 }
 
+/// # Reading
 impl KvHandle {
-    /// Returns the underlying node handle, which can run closures on the node, list the members and stop the
-    /// node.
-    pub fn node(&self) -> &NodeHandle<Kv> {
-        &self.node
+    /// Returns the value of a key in the local replica. It may not reflect recent writes of other nodes.
+    ///
+    /// The read runs in the caller's task, in parallel with other reads. It waits for the node only while the
+    /// node is changing the map. If the node has a data directory, the read also waits until the node's
+    /// earlier writes are durable.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
+    /// if let Some(banner) = kv.get("banner").await? {
+    ///     println!("{}", String::from_utf8_lossy(&banner));
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns [`KvError::Turn`] if the node has stopped, or if this is awaited in one of the node's own
+    /// turns. While the node is stopping, the call may fail too.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. It has no side effects.
+    pub async fn get(&self, key: &str) -> Result<Option<Bytes>, KvError> {
+        self.read(key, |map, key, _| map.get(key).cloned()).await
     }
 
+    /// Returns all entries whose key starts with `prefix`, sorted by key, as a consistent snapshot of the
+    /// local replica.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`KvHandle::get`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. It has no side effects.
+    pub async fn scan(&self, prefix: &str) -> Result<Vec<(String, Bytes)>, KvError> {
+        let prefix = prefix.to_owned();
+        Ok(self.node.with(move |kv, _| scan(kv, &prefix)).await?)
+    }
+
+    /// Runs `read` on the local replica, which does not change in the meantime. Like
+    /// [`get`](KvHandle::get), this normally runs in the caller's task. Keep it short, because it delays
+    /// writes.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
+    /// let has_both = kv.inspect(|map, _| map.get("left").is_some() && map.get("right").is_some()).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`KvHandle::get`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. It has no side effects.
+    pub async fn inspect<R: Send + 'static>(
+        &self,
+        read: impl FnOnce(&KvMap, &Cluster) -> R + Send + 'static,
+    ) -> Result<R, KvError> {
+        Ok(self.map.lookup(&(), |map, (), cluster| read(map, cluster)).await?)
+    }
+
+    /// Looks up a key in the caller's task, or in a turn if the map cannot be read right now.
+    async fn read<R: Send + 'static>(
+        &self,
+        key: &str,
+        lookup: fn(&KvMap, &str, &Cluster) -> R,
+    ) -> Result<R, KvError> {
+        Ok(self.map.lookup(key, lookup).await?)
+    }
+}
+
+/// # Writing
+impl KvHandle {
     /// Sets the value of a key.
     ///
     /// The write is applied to the local replica and replicated asynchronously, so other nodes may still
@@ -114,6 +190,34 @@ impl KvHandle {
         Writing::new(&self.node, Operation::Put { values: values.collect(), ttl: None }, |_| ())
     }
 
+    /// Deletes a key, and returns whether it had a value on this node.
+    ///
+    /// A tombstone is written even if the key has no value here, so the delete also removes an older write
+    /// that has not arrived yet.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
+    /// // Returns only once the key is gone on every current member.
+    /// kv.delete("banner").everywhere().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`KvHandle::put`], except that a delete never fails with [`KvError::Write`].
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as [`KvHandle::put`].
+    pub fn delete(&self, key: &str) -> Writing<'_, bool> {
+        Writing::new(&self.node, Operation::Delete { key: key.to_owned() }, |had_value| had_value)
+    }
+}
+
+/// # Keys that must stay deleted
+impl KvHandle {
     /// Sets a key that has no value on this node. Returns `false`, and writes nothing, if it has one.
     ///
     /// Unlike a put, the write loses against a concurrent put or delete, even if the other node's clock is
@@ -179,47 +283,6 @@ impl KvHandle {
         WritingIf::new(&self.node, Operation::Update { key: key.into(), value: value.into(), ttl: None })
     }
 
-    /// Sets the TTL of a key to `ttl`, counted from now. Returns `false` if the key has no value.
-    ///
-    /// A concurrent write of the key on another node wins over the renewal. Every call replicates the value
-    /// again, so use [`get_and_renew`](KvHandle::get_and_renew) to renew a key each time it is read.
-    ///
-    /// # Errors
-    ///
-    /// The same as [`KvHandle::put`].
-    ///
-    /// # Cancel safety
-    ///
-    /// The same as [`KvHandle::put`].
-    pub fn touch(&self, key: &str, ttl: Duration) -> Writing<'_, bool> {
-        Writing::new(&self.node, Operation::Touch { key: key.to_owned(), ttl }, |had_value| had_value)
-    }
-
-    /// Deletes a key, and returns whether it had a value on this node.
-    ///
-    /// A tombstone is written even if the key has no value here, so the delete also removes an older write
-    /// that has not arrived yet.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
-    /// // Returns only once the key is gone on every current member.
-    /// kv.delete("banner").everywhere().await?;
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// The same as [`KvHandle::put`], except that a delete never fails with [`KvError::Write`].
-    ///
-    /// # Cancel safety
-    ///
-    /// The same as [`KvHandle::put`].
-    pub fn delete(&self, key: &str) -> Writing<'_, bool> {
-        Writing::new(&self.node, Operation::Delete { key: key.to_owned() }, |had_value| had_value)
-    }
-
     /// Deletes credentials atomically, and returns whether any of the keys had a value on this node.
     ///
     /// Unlike those of [`delete`](KvHandle::delete), the tombstones are kept for the TTL of the values and
@@ -249,33 +312,55 @@ impl KvHandle {
         let keys = keys.into_iter().map(Into::into).collect();
         Writing::new(&self.node, Operation::Revoke { keys }, |had_value| had_value)
     }
+}
 
-    /// Returns the value of a key in the local replica. It may not reflect recent writes of other nodes.
+/// # TTLs
+impl KvHandle {
+    /// Sets the TTL of a key to `ttl`, counted from now. Returns `false` if the key has no value.
     ///
-    /// The read runs in the caller's task, in parallel with other reads. It waits for the node only while the
-    /// node is changing the map. If the node has a data directory, the read also waits until the node's
-    /// earlier writes are durable.
+    /// A concurrent write of the key on another node wins over the renewal. Every call replicates the value
+    /// again, so use [`get_and_renew`](KvHandle::get_and_renew) to renew a key each time it is read.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`KvHandle::put`].
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as [`KvHandle::put`].
+    pub fn touch(&self, key: &str, ttl: Duration) -> Writing<'_, bool> {
+        Writing::new(&self.node, Operation::Touch { key: key.to_owned(), ttl }, |had_value| had_value)
+    }
+
+    /// Returns the value of a key and its remaining TTL, which is `None` if the key never expires.
+    ///
+    /// Unlike [`get`](KvHandle::get), this does not return a key in the short time between its deadline and
+    /// its removal.
     ///
     /// # Examples
     ///
     /// ```no_run
     /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
-    /// if let Some(banner) = kv.get("banner").await? {
-    ///     println!("{}", String::from_utf8_lossy(&banner));
+    /// if let Some((_, Some(remaining))) = kv.get_with_ttl("token/7").await? {
+    ///     println!("the token expires in {remaining:?}");
     /// }
     /// # Ok(()) }
     /// ```
     ///
     /// # Errors
     ///
-    /// Returns [`KvError::Turn`] if the node has stopped, or if this is awaited in one of the node's own
-    /// turns. While the node is stopping, the call may fail too.
+    /// The same as [`KvHandle::get`].
     ///
     /// # Cancel safety
     ///
     /// This method is cancel safe. It has no side effects.
-    pub async fn get(&self, key: &str) -> Result<Option<Bytes>, KvError> {
-        self.read(key, |map, key, _| map.get(key).cloned()).await
+    pub async fn get_with_ttl(&self, key: &str) -> Result<Option<(Bytes, Option<Duration>)>, KvError> {
+        self.read(key, |map, key, cluster| {
+            let (entry, remaining) = map.entry_with_ttl(key, cluster)?;
+            // An entry outlives its deadline until a node emits the tombstone.
+            Some((entry.value.clone()?, remaining)).filter(|_| remaining != Some(Duration::ZERO))
+        })
+        .await
     }
 
     /// Returns the value of a key, and keeps the key from expiring for about `ttl` (*sliding expiry*).
@@ -364,88 +449,10 @@ impl KvHandle {
     fn renew_if_due(&self, key: &str, ttl: Duration) -> Writing<'_, bool> {
         Writing::new(&self.node, Operation::RenewIfDue { key: key.to_owned(), ttl }, |is_renewed| is_renewed)
     }
+}
 
-    /// Returns the value of a key and its remaining TTL, which is `None` if the key never expires.
-    ///
-    /// Unlike [`get`](KvHandle::get), this does not return a key in the short time between its deadline and
-    /// its removal.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
-    /// if let Some((_, Some(remaining))) = kv.get_with_ttl("token/7").await? {
-    ///     println!("the token expires in {remaining:?}");
-    /// }
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// The same as [`KvHandle::get`].
-    ///
-    /// # Cancel safety
-    ///
-    /// This method is cancel safe. It has no side effects.
-    pub async fn get_with_ttl(&self, key: &str) -> Result<Option<(Bytes, Option<Duration>)>, KvError> {
-        self.read(key, |map, key, cluster| {
-            let (entry, remaining) = map.entry_with_ttl(key, cluster)?;
-            // An entry outlives its deadline until a node emits the tombstone.
-            Some((entry.value.clone()?, remaining)).filter(|_| remaining != Some(Duration::ZERO))
-        })
-        .await
-    }
-
-    /// Runs `read` on the local replica, which does not change in the meantime. Like
-    /// [`get`](KvHandle::get), this normally runs in the caller's task. Keep it short, because it delays
-    /// writes.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
-    /// let has_both = kv.inspect(|map, _| map.get("left").is_some() && map.get("right").is_some()).await?;
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// The same as [`KvHandle::get`].
-    ///
-    /// # Cancel safety
-    ///
-    /// This method is cancel safe. It has no side effects.
-    pub async fn inspect<R: Send + 'static>(
-        &self,
-        read: impl FnOnce(&KvMap, &Cluster) -> R + Send + 'static,
-    ) -> Result<R, KvError> {
-        Ok(self.map.lookup(&(), |map, (), cluster| read(map, cluster)).await?)
-    }
-
-    /// Looks up a key in the caller's task, or in a turn if the map cannot be read right now.
-    async fn read<R: Send + 'static>(
-        &self,
-        key: &str,
-        lookup: fn(&KvMap, &str, &Cluster) -> R,
-    ) -> Result<R, KvError> {
-        Ok(self.map.lookup(key, lookup).await?)
-    }
-
-    /// Returns all entries whose key starts with `prefix`, sorted by key, as a consistent snapshot of the
-    /// local replica.
-    ///
-    /// # Errors
-    ///
-    /// The same as [`KvHandle::get`].
-    ///
-    /// # Cancel safety
-    ///
-    /// This method is cancel safe. It has no side effects.
-    pub async fn scan(&self, prefix: &str) -> Result<Vec<(String, Bytes)>, KvError> {
-        let prefix = prefix.to_owned();
-        Ok(self.node.with(move |kv, _| scan(kv, &prefix)).await?)
-    }
-
+/// # Following changes
+impl KvHandle {
     /// Returns the current entries under `prefix`, and a stream of all later changes to keys with that
     /// prefix.
     ///
@@ -490,6 +497,15 @@ impl KvHandle {
     /// The same as [`KvHandle::get`].
     pub async fn notices(&self) -> Result<Feed<Notice>, KvError> {
         Ok(self.node.with(|kv, _| kv.notices()).await?)
+    }
+}
+
+/// # The node
+impl KvHandle {
+    /// Returns the underlying node handle, which can run closures on the node, list the members and stop the
+    /// node.
+    pub fn node(&self) -> &NodeHandle<Kv> {
+        &self.node
     }
 }
 

@@ -91,6 +91,7 @@ struct Handles {
     queues: QueuesHandle,
 }
 
+/// # Starting
 impl Services {
     /// Joins a [`Kv`], a [`Hub`](crate::Hub) and a [`Store`](crate::store::Store) with [`Queues`], with the
     /// default settings.
@@ -148,6 +149,122 @@ impl Services {
         #[cfg(feature = "sessions")]
         drop(SessionStore::new(kv.clone()));
         Services { handles: Arc::new(Handles { kv, hub, queues }), settings: Arc::default() }
+    }
+}
+
+/// # Sessions and rate limits
+impl Services {
+    /// Returns a store for `tower-sessions`. See [`SessionStore`] for the guarantees.
+    ///
+    /// ```
+    /// fn app(services: &devts_nodes::Services) -> axum::Router {
+    ///     axum::Router::new().layer(tower_sessions::SessionManagerLayer::new(services.sessions()))
+    /// }
+    /// ```
+    #[cfg(feature = "sessions")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "sessions")))]
+    #[must_use]
+    pub fn sessions(&self) -> SessionStore {
+        SessionStore::new(self.handles.kv.clone())
+    }
+
+    /// Returns a limiter that allows each key a burst of `limit` checks, and then `limit` per `period`, on
+    /// all instances together. See [`RateLimiter`] for the guarantees and an example.
+    #[must_use]
+    pub fn rate_limiter(&self, name: impl Into<String>, limit: u32, period: Duration) -> RateLimiter {
+        self.handles.hub.rate_limiter(name, limit, period)
+    }
+}
+
+/// # Presence and topics
+impl Services {
+    /// Returns who is present in a topic, on all instances. See [`Presence`] for an example.
+    #[must_use]
+    pub fn presence(&self, topic: impl AsRef<str>) -> Presence {
+        self.handles.hub.presence(topic)
+    }
+
+    /// Subscribes to the messages that are published to `topic` from now on, on any instance. See
+    /// [`Subscription`] for the guarantees and an example.
+    pub fn subscribe<T>(&self, topic: impl AsRef<str>) -> Subscription<T>
+    where
+        T: DeserializeOwned + Clone + Send + Sync + 'static,
+    {
+        self.handles.hub.subscribe(topic)
+    }
+
+    /// Like [`subscribe`](Services::subscribe), but returns the error for an invalid topic.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`HubHandle::try_subscribe`], which has an example.
+    pub fn try_subscribe<T>(&self, topic: impl AsRef<str>) -> Result<Subscription<T>, HubError>
+    where
+        T: DeserializeOwned + Clone + Send + Sync + 'static,
+    {
+        self.handles.hub.try_subscribe(topic)
+    }
+
+    /// Publishes a message to the subscribers of `topic` on all instances, including this one.
+    ///
+    /// ```no_run
+    /// # async fn example(services: devts_nodes::Services) -> devts::Result {
+    /// services.publish("prices/changed", String::from("tea")).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`HubHandle::publish`].
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the message is either published as usual or not at all.
+    pub async fn publish<T>(&self, topic: impl AsRef<str>, message: T) -> Result<(), HubError>
+    where
+        T: Serialize + DeserializeOwned,
+    {
+        self.handles.hub.publish(topic, message).await
+    }
+}
+
+/// # Jobs and schedules
+impl Services {
+    /// Returns the durable job queue with this name. See [`Queue`] for an example.
+    #[must_use]
+    pub fn queue<T>(&self, name: impl Into<String>) -> Queue<T> {
+        self.handles.queues.queue(name)
+    }
+
+    /// Returns the handle to all queues, for their statistics and dead letters.
+    pub fn queues(&self) -> &QueuesHandle {
+        &self.handles.queues
+    }
+
+    /// Returns a lease, for work or a schedule that must run on one instance at a time.
+    ///
+    /// ```no_run
+    /// # fn example(services: devts_nodes::Services) -> devts::Result {
+    /// services.lease("report").schedule("0 3 * * *", "Europe/Berlin")?.spawn(async |_lease, due| {
+    ///     println!("writing the report for {due:.10}");
+    ///     Ok(())
+    /// });
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn lease(&self, name: &str) -> LeaseBuilder<Queues> {
+        self.store().lease(name)
+    }
+}
+
+/// # Maps
+impl Services {
+    /// Returns the eventually consistent map.
+    ///
+    /// Sessions use its keys that start with `session/` or `sessions/`. Give your own keys another prefix,
+    /// and never let a client choose a whole key or list the whole map.
+    pub fn kv(&self) -> &KvHandle {
+        &self.handles.kv
     }
 
     /// Joins a further eventually consistent map, which is independent of [`kv`](Services::kv) and of the
@@ -218,98 +335,10 @@ impl Services {
             Ok(self.settings.join(process, Kv::new(config)).name(name).data(directory).await?.into())
         })
     }
+}
 
-    /// Returns a store for `tower-sessions`. See [`SessionStore`] for the guarantees.
-    ///
-    /// ```
-    /// fn app(services: &devts_nodes::Services) -> axum::Router {
-    ///     axum::Router::new().layer(tower_sessions::SessionManagerLayer::new(services.sessions()))
-    /// }
-    /// ```
-    #[cfg(feature = "sessions")]
-    #[cfg_attr(docsrs, doc(cfg(feature = "sessions")))]
-    #[must_use]
-    pub fn sessions(&self) -> SessionStore {
-        SessionStore::new(self.handles.kv.clone())
-    }
-
-    /// Returns a limiter that allows each key a burst of `limit` checks, and then `limit` per `period`, on
-    /// all instances together. See [`RateLimiter`] for the guarantees and an example.
-    #[must_use]
-    pub fn rate_limiter(&self, name: impl Into<String>, limit: u32, period: Duration) -> RateLimiter {
-        self.handles.hub.rate_limiter(name, limit, period)
-    }
-
-    /// Returns who is present in a topic, on all instances. See [`Presence`] for an example.
-    #[must_use]
-    pub fn presence(&self, topic: impl AsRef<str>) -> Presence {
-        self.handles.hub.presence(topic)
-    }
-
-    /// Subscribes to the messages that are published to `topic` from now on, on any instance. See
-    /// [`Subscription`] for the guarantees and an example.
-    pub fn subscribe<T>(&self, topic: impl AsRef<str>) -> Subscription<T>
-    where
-        T: DeserializeOwned + Clone + Send + Sync + 'static,
-    {
-        self.handles.hub.subscribe(topic)
-    }
-
-    /// Like [`subscribe`](Services::subscribe), but returns the error for an invalid topic.
-    ///
-    /// # Errors
-    ///
-    /// The same as [`HubHandle::try_subscribe`], which has an example.
-    pub fn try_subscribe<T>(&self, topic: impl AsRef<str>) -> Result<Subscription<T>, HubError>
-    where
-        T: DeserializeOwned + Clone + Send + Sync + 'static,
-    {
-        self.handles.hub.try_subscribe(topic)
-    }
-
-    /// Publishes a message to the subscribers of `topic` on all instances, including this one.
-    ///
-    /// ```no_run
-    /// # async fn example(services: devts_nodes::Services) -> devts::Result {
-    /// services.publish("prices/changed", String::from("tea")).await?;
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// The same as [`HubHandle::publish`].
-    ///
-    /// # Cancel safety
-    ///
-    /// If the future is dropped, the message is either published as usual or not at all.
-    pub async fn publish<T>(&self, topic: impl AsRef<str>, message: T) -> Result<(), HubError>
-    where
-        T: Serialize + DeserializeOwned,
-    {
-        self.handles.hub.publish(topic, message).await
-    }
-
-    /// Returns the durable job queue with this name. See [`Queue`] for an example.
-    #[must_use]
-    pub fn queue<T>(&self, name: impl Into<String>) -> Queue<T> {
-        self.handles.queues.queue(name)
-    }
-
-    /// Returns a lease, for work or a schedule that must run on one instance at a time.
-    ///
-    /// ```no_run
-    /// # fn example(services: devts_nodes::Services) -> devts::Result {
-    /// services.lease("report").schedule("0 3 * * *", "Europe/Berlin")?.spawn(async |_lease, due| {
-    ///     println!("writing the report for {due:.10}");
-    ///     Ok(())
-    /// });
-    /// # Ok(()) }
-    /// ```
-    #[must_use]
-    pub fn lease(&self, name: &str) -> LeaseBuilder<Queues> {
-        self.store().lease(name)
-    }
-
+/// # Backups, and the other nodes
+impl Services {
     /// Returns a client that backs up and restores the sessions and every map and store of the cluster. See
     /// [`Backups`] for an example.
     #[must_use]
@@ -317,22 +346,9 @@ impl Services {
         Backups::new(self.handles.kv.node())
     }
 
-    /// Returns the eventually consistent map.
-    ///
-    /// Sessions use its keys that start with `session/` or `sessions/`. Give your own keys another prefix,
-    /// and never let a client choose a whole key or list the whole map.
-    pub fn kv(&self) -> &KvHandle {
-        &self.handles.kv
-    }
-
     /// Returns the hub, which runs the rate limits, presence and topics.
     pub fn hub(&self) -> &HubHandle {
         &self.handles.hub
-    }
-
-    /// Returns the handle to all queues, for their statistics and dead letters.
-    pub fn queues(&self) -> &QueuesHandle {
-        &self.handles.queues
     }
 
     /// Returns the store, whose linearizable map is free for your own keys.

@@ -5,6 +5,7 @@ use crate::disk_machine::DiskMachine;
 use crate::disk_machine::on_disk::OnDisk;
 use crate::error::StoreError;
 
+/// # Reading a storage engine
 impl<D: DiskMachine> StoreHandle<OnDisk<D>> {
     /// Waits until this node's machine has applied every command that completed, on any node, before this
     /// call started.

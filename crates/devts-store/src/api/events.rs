@@ -55,6 +55,7 @@ impl At {
     }
 }
 
+/// # Events
 impl<M: Machine> StoreHandle<M> {
     /// Reads the state with `start`, and streams the events that all later commands
     /// [announce](At::announce) for the keys with this prefix.

@@ -7,12 +7,14 @@ use crate::status::leader::{KnownLeader, Leader};
 use devts::Feed;
 use devts::toolkit::extension;
 
+/// # Leadership
 impl<M: Machine> StoreHandle<M> {
     /// Returns the leader as this node knows it, or `None` during an election and without a quorum.
     ///
     /// The call neither waits nor contacts another node. **The result is advisory:** after a pause or a
-    /// partition, two nodes can briefly both report that they lead. `docs/recipes.md` shows how to fence a
-    /// duty of the leader.
+    /// partition, two nodes can briefly both report that they lead. Work that only one node may do
+    /// therefore needs a fencing token, such as the [index](crate::At::index) of a command with which the new
+    /// leader takes over, or a [lease](StoreHandle::lease).
     ///
     /// # Examples
     ///
@@ -56,8 +58,11 @@ impl<M: Machine> StoreHandle<M> {
 
     /// Makes this node the leader, and returns once it leads. It must be a voter.
     ///
-    /// The calls of all nodes wait for the move instead of failing. The leadership is not pinned, so a later
-    /// election can choose any voter.
+    /// The leader stops appending until this node has caught up, and this node then starts an election at
+    /// once. The calls of all nodes wait for that instead of failing. If this node is too slow or fails, the
+    /// leader resumes after a second, or up to three with slow disks or `Profile::Wan`.
+    ///
+    /// The leadership is not pinned, so a later election can choose any voter.
     ///
     /// # Examples
     ///

@@ -85,35 +85,6 @@ fn new_server(directory: PathBuf, disk: Arc<dyn Disk>, machine_type: MachineType
 }
 
 impl Store {
-    /// Creates a node that stores its data in `directory`, which is created if it does not exist.
-    ///
-    /// Choose this over [`Store::on`] only if there is no [`Process`], or if the directory is outside of its
-    /// data directory, because a path into the file system does not work in a simulation.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// use devts_store::{Store, StoreHandle};
-    ///
-    /// # async fn example() -> devts::Result {
-    /// let seeds = "127.0.0.1:4001,127.0.0.1:4002,127.0.0.1:4003";
-    /// let node = devts::join(seeds, Store::open("data/node-1")?).bind(4001).expect(3).await?;
-    /// let store = StoreHandle::from(node);
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// Fails if the directory cannot be created. Problems with its contents are reported later, when the node
-    /// joins.
-    pub fn open(directory: impl AsRef<Path>) -> io::Result<Store> {
-        let directory = &std::path::absolute(&directory).unwrap_or_else(|_| directory.as_ref().into());
-        let named = |error: io::Error| {
-            io::Error::new(error.kind(), format!("cannot keep data in {}: {error}", directory.display()))
-        };
-        Ok(Store::new(directory.into(), rt::directory(directory).map_err(named)?))
-    }
-
     /// Creates a node that stores its data on `disk`. With [`Process::disk`], the same code runs in
     /// production and in a simulation.
     ///
@@ -147,12 +118,39 @@ impl Store {
     /// Keep the files in a directory of their own, next to that of the store. Unless a new store is restored
     /// from a backup, the files of one node become its initial state, and replace those of all other nodes.
     /// Files that are [declared as an import](DiskMachine::is_import) win, and otherwise those with the
-    /// largest snapshot. `docs/disk-machines.md` explains how to import a database that way.
+    /// largest snapshot. To import a database, give one node a copy of it before the store's first start.
     #[must_use]
     pub fn disk_machine<D: DiskMachine>(self, machine: D) -> Store<OnDisk<D>> {
         let mut store = self.with_machine_type();
         store.server().set_disk_machine(Box::new(machine));
         store
+    }
+
+    /// Use [`Store::on`] with [`Process::disk`] instead, which also works in a simulation.
+    ///
+    /// This creates a node that stores its data in `directory`, which may be outside of the data directory of
+    /// its process. The directory is created if it does not exist.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// use devts_store::{Store, StoreHandle};
+    ///
+    /// # async fn example(process: devts::Process) -> devts::Result {
+    /// let store = StoreHandle::from(process.join(Store::open("/mnt/fast/store")?).await?);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be created. Problems with its contents are reported later, when the node
+    /// joins.
+    pub fn open(directory: impl AsRef<Path>) -> io::Result<Store> {
+        let directory = &std::path::absolute(&directory).unwrap_or_else(|_| directory.as_ref().into());
+        let named = |error: io::Error| {
+            io::Error::new(error.kind(), format!("cannot keep data in {}: {error}", directory.display()))
+        };
+        Ok(Store::new(directory.into(), rt::directory(directory).map_err(named)?))
     }
 
     fn with_machine_type<M: Machine>(mut self) -> Store<M> {

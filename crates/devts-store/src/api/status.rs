@@ -6,6 +6,7 @@ use crate::machine::Machine;
 use crate::status::Status;
 use crate::status::voter::Voter;
 
+/// # Status
 impl<M: Machine> StoreHandle<M> {
     /// Returns the status of this node. It needs no quorum and waits for no peer, unlike
     /// [`status`](crate::status()), which queries all nodes.

@@ -30,8 +30,9 @@ use std::fmt;
 /// A replicated state machine that keeps its state in a storage engine, such as SQLite or redb.
 ///
 /// Open the engine, and pass it to [`Store::disk_machine`]. Write with [`StoreHandle::apply`]. To read, await
-/// [`StoreHandle::barrier`], and then use your own connection to the engine. `docs/disk-machines.md` has a
-/// complete program. For a state that fits into memory, a [`Machine`] is simpler.
+/// [`StoreHandle::barrier`], and then use your own connection to the engine. The
+/// [manual](crate#the-manual) has a complete program. For a state that fits into memory, a [`Machine`] is
+/// simpler.
 ///
 /// **Read nothing from the engine before a first `barrier` has succeeded,** even where stale data is
 /// acceptable. Joining does not wait for the data, so the files of a replaced instance are still empty then.

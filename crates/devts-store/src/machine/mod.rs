@@ -138,7 +138,7 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// to add its own length. So the state can overshoot, and a command that adds much more than its length
     /// must check the size itself.
     ///
-    /// A node needs memory for two copies of the state. See "Large states" in the manual for the disk space.
+    /// A node needs memory for two copies of the state, and disk space for nine times its encoded size.
     ///
     /// A backup that is uploaded for a restore can have twice this size, plus 64 MiB.
     ///

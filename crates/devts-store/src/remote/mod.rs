@@ -97,7 +97,10 @@ pub struct RemoteStore {
 
 #[allow(clippy::missing_errors_doc, reason = "errors are documented on the type")]
 impl RemoteStore {
-    /// Creates a client that sends its requests to `node`, which can be any node of the store.
+    /// Creates a client that sends all its requests to `node`, which can be any node of the store.
+    ///
+    /// To outlast the failure of that node, use [`RemoteStore::connect`] in a script, or
+    /// [`RemoteStore::of_kind`] in a node.
     pub fn new(cluster: &Cluster, node: NodeId) -> RemoteStore {
         RemoteStore { cluster: cluster.clone(), route: Route::Node(node), timeout: DEFAULT_TIMEOUT }
     }
@@ -250,11 +253,11 @@ impl RemoteStore {
         })
     }
 
-    /// Returns a backup of the map, the leases and the state machine, in memory.
+    /// Use `devts_nodes::backup::Backups` instead, which covers all nodes and stores of any size.
     ///
-    /// `devts_nodes::backup::Backups` covers all nodes of a cluster, and can restore these bytes too. So
-    /// can a new store that finds them in a file named `backup` in the directory of one of its nodes. The
-    /// [timeout](RemoteStore::within) applies to each piece of 1 MiB.
+    /// This returns a backup of the map, the leases and the state machine, in memory. `Backups` can restore
+    /// these bytes too. So can a new store that finds them in a file named `backup` in the directory of one
+    /// of its nodes. The [timeout](RemoteStore::within) applies to each piece of 1 MiB.
     pub async fn backup(&self) -> Result<Bytes, RequestError> {
         self.download_backup().await
     }

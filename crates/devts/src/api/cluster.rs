@@ -17,9 +17,19 @@ use std::time::Duration;
 
 /// A node's view of, and connection to, its cluster.
 ///
-/// Use it to emit events, send requests, list members and read diagnostics. [`NodeHandle`](crate::NodeHandle)
-/// and [`Context`](crate::Context) both dereference to `Cluster`, so its methods can be called on either.
-/// Cloning is cheap.
+/// [`NodeHandle`](crate::NodeHandle) and [`Context`](crate::Context) both dereference to `Cluster`, so its
+/// methods can be called on either. Cloning is cheap.
+///
+/// | To | Start with |
+/// |---|---|
+/// | [send events](#sending-events) | [`emit`](Cluster::emit), [`send`](Cluster::send), [`request`](Cluster::request), [`open`](Cluster::open) |
+/// | [receive events in a task](#subscribing-to-events) | [`follow`](Cluster::follow) |
+/// | [find other nodes](#members) | [`view`](Cluster::view), [`pick_node`](Cluster::pick_node) |
+/// | [send a request by key](#requests-by-key-or-to-all-members), or [to a quorum](#requests-to-a-quorum) | [`request_owner`](Cluster::request_owner), [`request_quorum`](Cluster::request_quorum) |
+/// | [run tasks](#tasks-and-time) on any runtime | [`spawn`](Cluster::spawn), [`sleep`](Cluster::sleep), [`with_timeout`](Cluster::with_timeout) |
+/// | [leave the load balancer](#readiness) for a while | [`mark_not_ready`](Cluster::mark_not_ready) |
+/// | [finish work before a stop](#stopping) | [`start_work`](Cluster::start_work) |
+/// | [publish metrics, or find a problem](#diagnostics-and-metrics) | [`set_gauge`](Cluster::set_gauge), [`stats`](Cluster::stats), [`why`](Cluster::why) |
 ///
 /// # Examples
 ///
@@ -40,33 +50,8 @@ pub struct Cluster {
     pub(crate) core: Arc<Core>,
 }
 
+/// # Sending events
 impl Cluster {
-    /// Returns this node's id.
-    pub fn id(&self) -> NodeId {
-        self.core.node
-    }
-
-    /// Returns this node's kind, as other members see it in [`Member::kind`](crate::Member::kind).
-    ///
-    /// Unlike [`Node::kind`](crate::Node::kind), it includes the node's [name](crate::Builder::name). A
-    /// reusable node should therefore find its peers with this method.
-    pub fn kind(&self) -> &str {
-        &self.core.kind
-    }
-
-    /// Returns the address that this node advertises to other members.
-    pub fn address(&self) -> SocketAddr {
-        self.core.address()
-    }
-
-    /// Returns the member that this node reached through its seed addresses when it joined, or `None` if this
-    /// node founded the cluster.
-    ///
-    /// That member's advertised address can differ from the seed address, for example behind a tunnel.
-    pub fn joined_through(&self) -> Option<NodeId> {
-        self.core.joining.joined_through.get().copied()
-    }
-
     /// Broadcasts an event to all other nodes.
     ///
     /// Each node receives the event exactly once, in the order in which this node emitted it. This holds
@@ -271,18 +256,10 @@ impl Cluster {
     pub fn open<E: Event, Up, Down>(&self, to: NodeId, event: E) -> Open<'_, E, Up, Down> {
         Open::new(&self.core, to, event)
     }
+}
 
-    /// Sleeps on the node's runtime. Code that uses this works unchanged on tokio, on smol and in the
-    /// simulator.
-    pub fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send + 'static {
-        self.core.runtime.sleep(duration)
-    }
-
-    /// Returns the monotonic time since an arbitrary starting point. In the simulator this is virtual time.
-    pub fn now(&self) -> Duration {
-        self.core.runtime.now()
-    }
-
+/// # Tasks and time
+impl Cluster {
     /// Spawns a background task that runs concurrently with the node's handlers. The task is aborted when the
     /// node stops.
     ///
@@ -307,40 +284,52 @@ impl Cluster {
         Task::new(self.core.spawn(future))
     }
 
-    /// Returns the cluster size set with [`Builder::expect`](crate::Builder::expect), or 0 if none was set.
-    pub fn expected(&self) -> usize {
-        self.core.config.engine.expect
+    /// Sleeps on the node's runtime. Code that uses this works unchanged on tokio, on smol and in the
+    /// simulator.
+    pub fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send + 'static {
+        self.core.runtime.sleep(duration)
     }
 
-    /// Returns the limits and timeouts with which this node runs, including those that it has inherited from
-    /// its [`Process`](crate::Process).
-    pub fn config(&self) -> &Config {
-        &self.core.config
+    /// Returns the monotonic time since an arbitrary starting point. In the simulator this is virtual time.
+    pub fn now(&self) -> Duration {
+        self.core.runtime.now()
     }
 
-    /// Returns whether this node may create a new, empty store if it finds none.
+    /// Returns the wall-clock time since the Unix epoch. In the simulator this is virtual time.
     ///
-    /// This is `true` unless [`Builder::bootstrap`](crate::Builder::bootstrap) or `DEVTS_BOOTSTRAP=never`
-    /// forbids it, or the node may [start alone](crate::Builder::start_alone).
-    pub fn may_bootstrap(&self) -> bool {
-        self.core.joining.settings.may_bootstrap
+    /// Use it only for timestamps: the wall clock can stall or jump in either direction, and it differs
+    /// between hosts. To measure durations, use [`Cluster::now`].
+    pub fn wall(&self) -> Duration {
+        self.core.runtime.wall()
+    }
+}
+
+/// # This node
+impl Cluster {
+    /// Returns this node's id.
+    pub fn id(&self) -> NodeId {
+        self.core.node
     }
 
-    /// Returns whether this node may become a voter of its store. This is `true` unless
-    /// [`Builder::vote`](crate::Builder::vote) or `DEVTS_VOTE=never` forbids it.
-    pub fn may_vote(&self) -> bool {
-        self.core.joining.settings.may_vote
+    /// Returns this node's kind, as other members see it in [`Member::kind`](crate::Member::kind).
+    ///
+    /// Unlike [`Node::kind`](crate::Node::kind), it includes the node's [name](crate::Builder::name). A
+    /// reusable node should therefore find its peers with this method.
+    pub fn kind(&self) -> &str {
+        &self.core.kind
     }
 
-    /// Returns the zone that was set with [`Builder::zone`](crate::Builder::zone) or `DEVTS_ZONE`.
-    pub fn zone(&self) -> Option<&str> {
-        self.core.joining.settings.zone.as_deref()
+    /// Returns the address that this node advertises to other members.
+    pub fn address(&self) -> SocketAddr {
+        self.core.address()
     }
 
-    /// Returns the ids of the commands that are listed in
-    /// [`Builder::skip_commands`](crate::Builder::skip_commands) or `DEVTS_SKIP`.
-    pub fn skipped_commands(&self) -> &[u64] {
-        &self.core.joining.settings.skip
+    /// Returns the member that this node reached through its seed addresses when it joined, or `None` if this
+    /// node founded the cluster.
+    ///
+    /// That member's advertised address can differ from the seed address, for example behind a tunnel.
+    pub fn joined_through(&self) -> Option<NodeId> {
+        self.core.joining.joined_through.get().copied()
     }
 
     /// Returns whether this node is known to be behind, because it is still receiving the events or the
@@ -363,13 +352,44 @@ impl Cluster {
     pub fn is_disk_full(&self) -> bool {
         self.core.is_disk_full()
     }
+}
 
-    /// Returns the wall-clock time since the Unix epoch. In the simulator this is virtual time.
+/// # This node's settings
+impl Cluster {
+    /// Returns the limits and timeouts with which this node runs, including those that it has inherited from
+    /// its [`Process`](crate::Process).
+    pub fn config(&self) -> &Config {
+        &self.core.config
+    }
+
+    /// Returns the cluster size set with [`Builder::expect`](crate::Builder::expect), or 0 if none was set.
+    pub fn expected(&self) -> usize {
+        self.core.config.engine.expect
+    }
+
+    /// Returns the zone that was set with [`Builder::zone`](crate::Builder::zone) or `DEVTS_ZONE`.
+    pub fn zone(&self) -> Option<&str> {
+        self.core.joining.settings.zone.as_deref()
+    }
+
+    /// Returns whether this node may create a new, empty store if it finds none.
     ///
-    /// Use it only for timestamps: the wall clock can stall or jump in either direction, and it differs
-    /// between hosts. To measure durations, use [`Cluster::now`].
-    pub fn wall(&self) -> Duration {
-        self.core.runtime.wall()
+    /// This is `true` unless [`Builder::bootstrap`](crate::Builder::bootstrap) or `DEVTS_BOOTSTRAP=never`
+    /// forbids it, or the node may [start alone](crate::Builder::start_alone).
+    pub fn may_bootstrap(&self) -> bool {
+        self.core.joining.settings.may_bootstrap
+    }
+
+    /// Returns whether this node may become a voter of its store. This is `true` unless
+    /// [`Builder::vote`](crate::Builder::vote) or `DEVTS_VOTE=never` forbids it.
+    pub fn may_vote(&self) -> bool {
+        self.core.joining.settings.may_vote
+    }
+
+    /// Returns the ids of the commands that are listed in
+    /// [`Builder::skip_commands`](crate::Builder::skip_commands) or `DEVTS_SKIP`.
+    pub fn skipped_commands(&self) -> &[u64] {
+        &self.core.joining.settings.skip
     }
 }
 

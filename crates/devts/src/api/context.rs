@@ -77,6 +77,7 @@ impl<N> Deref for Context<N> {
     }
 }
 
+/// # Sending and replying
 impl<N> Context<N> {
     pub(crate) fn new(handle: NodeHandle<N>, life: Life, seed: u64) -> Context<N> {
         Context { handle, turn: Turn::new(life), rng: Rng::new(seed), publishers: Vec::new() }
@@ -107,21 +108,6 @@ impl<N> Context<N> {
         self.turn.next(&self.handle.core, read)
     }
 
-    /// Returns the id of the node that sent the event. In hooks and closures, this is the node's own id.
-    pub fn from(&self) -> NodeId {
-        self.turn.from.node
-    }
-
-    /// Like [`Context::from`], but also returns the boot number, which identifies the sender's process.
-    pub fn origin(&self) -> Life {
-        self.turn.from
-    }
-
-    /// Returns a handle to this node that can be used after the handler has returned.
-    pub fn handle(&self) -> NodeHandle<N> {
-        self.handle.clone()
-    }
-
     /// Broadcasts an event to all other nodes without waiting. See [`Cluster::emit`] for the delivery
     /// guarantees.
     ///
@@ -132,81 +118,6 @@ impl<N> Context<N> {
     /// large or cannot be encoded, if the disk is full, or if the node has stopped.
     pub fn emit<E: Event>(&mut self, event: E) -> Result<(), EmitError<E>> {
         emit::emit_now(self.core(), event)
-    }
-
-    /// Like [`Context::emit`], and returns a future that completes when every member of this node's kind has
-    /// applied the event. See [`Emit::everywhere`](crate::operations::Emit::everywhere) for the guarantees.
-    ///
-    /// Pass the future to [`Context::then`] or to a task. Awaited in a turn, it fails immediately, because
-    /// two handlers that wait for each other's node would deadlock.
-    ///
-    /// # Errors
-    ///
-    /// The same as [`Context::emit`].
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # #[derive(serde::Serialize, serde::Deserialize, devts::Event)]
-    /// # #[event("tick")]
-    /// # struct Tick(u32);
-    /// # struct Clock { ticks: u32 }
-    /// # #[devts::node("clock")]
-    /// # impl devts::Node for Clock { #[on] fn tick(&mut self, Tick(by): Tick) { self.ticks += by; } }
-    /// # fn main() -> devts::Result { devts::block_on(async {
-    /// # let process = devts::Process::new(());
-    /// let node = process.join(Clock { ticks: 0 }).await?;
-    /// let tick = node.with(|clock, cx| cx.emit_everywhere(Tick(1)).inspect(|_| clock.ticks += 1));
-    /// let confirmation = tick.await??;
-    /// confirmation.await?;
-    /// # Ok(node.stop().await?) }) }
-    /// ```
-    pub fn emit_everywhere<E: Event>(&mut self, event: E) -> Result<Confirmation, EmitError<E>> {
-        match self.core().emit_numbered(&AnyEvent::new(&event), false, Caller::Turn) {
-            Ok(emitted) => Ok(Confirmation::start(Cluster::clone(self), emitted, false)),
-            Err(refused) => Err(EmitError::new(refused, event)),
-        }
-    }
-
-    /// Runs `work`, and lets the events that it emits be sent and acknowledged before their fsync.
-    ///
-    /// With a [data directory](crate::Builder::data), such an event is still written to the journal first, so
-    /// it survives a crash of the process. The fsync starts within half a second. After a power loss in that
-    /// time, the node gets the event back from any member that has it. If none has, the event is lost without
-    /// a gap being reported.
-    ///
-    /// In the handler of a peer's event, the call defers the fsync of that event too, and its write by up to
-    /// 5 ms. The events that a handler of another event emits are always fsynced first. The next event that
-    /// is not deferred makes all earlier ones durable.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # use devts::{Context, Event, Node, Result};
-    /// # #[derive(serde::Serialize, serde::Deserialize, Event)]
-    /// # #[event("pages.viewed")]
-    /// # struct Viewed;
-    /// struct Views(u64);
-    ///
-    /// #[devts::node("views")]
-    /// impl Node for Views {
-    ///     #[on]
-    ///     fn viewed(&mut self, _: Viewed, cx: &mut Context<Self>) {
-    ///         cx.without_fsync(|_| self.0 += 1);
-    ///     }
-    /// }
-    ///
-    /// fn count_view(views: &mut Views, cx: &mut Context<Views>) -> Result {
-    ///     cx.without_fsync(|cx| cx.emit(Viewed))?;
-    ///     views.0 += 1;
-    ///     Ok(())
-    /// }
-    /// ```
-    pub fn without_fsync<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
-        match self.core().log.clone() {
-            Some(log) => log.without_fsync(self.core().turn_counter.current(), || work(self)),
-            None => work(self),
-        }
     }
 
     /// Sends an event to one node without waiting. See [`Cluster::send`] for the delivery guarantees.
@@ -271,6 +182,143 @@ impl<N> Context<N> {
         Channel::accept(&self.turn)
     }
 
+    /// Like [`Context::emit`], and returns a future that completes when every member of this node's kind has
+    /// applied the event. See [`Emit::everywhere`](crate::operations::Emit::everywhere) for the guarantees.
+    ///
+    /// Pass the future to [`Context::then`] or to a task. Awaited in a turn, it fails immediately, because
+    /// two handlers that wait for each other's node would deadlock.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`Context::emit`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[derive(serde::Serialize, serde::Deserialize, devts::Event)]
+    /// # #[event("tick")]
+    /// # struct Tick(u32);
+    /// # struct Clock { ticks: u32 }
+    /// # #[devts::node("clock")]
+    /// # impl devts::Node for Clock { #[on] fn tick(&mut self, Tick(by): Tick) { self.ticks += by; } }
+    /// # fn main() -> devts::Result { devts::block_on(async {
+    /// # let process = devts::Process::new(());
+    /// let node = process.join(Clock { ticks: 0 }).await?;
+    /// let tick = node.with(|clock, cx| cx.emit_everywhere(Tick(1)).inspect(|_| clock.ticks += 1));
+    /// let confirmation = tick.await??;
+    /// confirmation.await?;
+    /// # Ok(node.stop().await?) }) }
+    /// ```
+    pub fn emit_everywhere<E: Event>(&mut self, event: E) -> Result<Confirmation, EmitError<E>> {
+        match self.core().emit_numbered(&AnyEvent::new(&event), false, Caller::Turn) {
+            Ok(emitted) => Ok(Confirmation::start(Cluster::clone(self), emitted, false)),
+            Err(refused) => Err(EmitError::new(refused, event)),
+        }
+    }
+}
+
+/// # The current turn
+impl<N> Context<N> {
+    /// Returns the id of the node that sent the event. In hooks and closures, this is the node's own id.
+    pub fn from(&self) -> NodeId {
+        self.turn.from.node
+    }
+
+    /// Like [`Context::from`], but also returns the boot number, which identifies the sender's process.
+    pub fn origin(&self) -> Life {
+        self.turn.from
+    }
+
+    /// Returns a handle to this node that can be used after the handler has returned.
+    pub fn handle(&self) -> NodeHandle<N> {
+        self.handle.clone()
+    }
+
+    /// Returns the monotonic time since an arbitrary starting point. In the simulator this is virtual time.
+    ///
+    /// The value is meaningless on other nodes and after a restart. For timestamps that are sent or stored,
+    /// use [`wall`](crate::Cluster::wall).
+    pub fn now(&self) -> Duration {
+        self.core().runtime.now()
+    }
+
+    /// Returns 64 random bits from a generator that the runtime seeds. They are not cryptographically secure.
+    pub fn random(&mut self) -> u64 {
+        self.rng.next_u64()
+    }
+
+    /// Requests the node to stop once it has handled its queued messages, and returns without waiting. See
+    /// [`NodeHandle::stop`].
+    pub fn stop(&self) {
+        self.core().request_stop();
+    }
+}
+
+/// # Persistence
+impl<N> Context<N> {
+    /// Returns `true` if the current event is being replayed from the journal after a restart. See
+    /// [`Builder::data`](crate::Builder::data).
+    ///
+    /// During replay, `emit`, `send`, `spawn` and `stop` do nothing, because they already took effect the
+    /// first time. Check this only in handlers with other side effects, such as printing or calling a web
+    /// service.
+    pub fn is_replay(&self) -> bool {
+        self.core().is_replay()
+    }
+
+    /// Declares that this node's state changes only in response to events. Call this in the `joined` hook.
+    ///
+    /// By default, a node with [`Builder::data`](crate::Builder::data) persists its state one second after a
+    /// call, hook or closure may have changed it, because replaying the journal does not repeat those. With
+    /// this declaration, the state is written only at checkpoints.
+    pub fn set_event_sourced(&self) {
+        self.core().event_sourced.store(true, Relaxed);
+    }
+
+    /// Runs `work`, and lets the events that it emits be sent and acknowledged before their fsync.
+    ///
+    /// With a [data directory](crate::Builder::data), such an event is still written to the journal first, so
+    /// it survives a crash of the process. The fsync starts within half a second. After a power loss in that
+    /// time, the node gets the event back from any member that has it. If none has, the event is lost without
+    /// a gap being reported.
+    ///
+    /// In the handler of a peer's event, the call defers the fsync of that event too, and its write by up to
+    /// 5 ms. The events that a handler of another event emits are always fsynced first. The next event that
+    /// is not deferred makes all earlier ones durable.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use devts::{Context, Event, Node, Result};
+    /// # #[derive(serde::Serialize, serde::Deserialize, Event)]
+    /// # #[event("pages.viewed")]
+    /// # struct Viewed;
+    /// struct Views(u64);
+    ///
+    /// #[devts::node("views")]
+    /// impl Node for Views {
+    ///     #[on]
+    ///     fn viewed(&mut self, _: Viewed, cx: &mut Context<Self>) {
+    ///         cx.without_fsync(|_| self.0 += 1);
+    ///     }
+    /// }
+    ///
+    /// fn count_view(views: &mut Views, cx: &mut Context<Views>) -> Result {
+    ///     cx.without_fsync(|cx| cx.emit(Viewed))?;
+    ///     views.0 += 1;
+    ///     Ok(())
+    /// }
+    /// ```
+    pub fn without_fsync<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        match self.core().log.clone() {
+            Some(log) => log.without_fsync(self.core().turn_counter.current(), || work(self)),
+            None => work(self),
+        }
+    }
+}
+
+/// # Work outside of the turn
+impl<N> Context<N> {
     /// Spawns a background task that runs concurrently with the node's handlers, and may therefore wait for
     /// other nodes. The task is aborted when the node stops.
     ///
@@ -311,46 +359,9 @@ impl<N> Context<N> {
     {
         unblock(self.core().runtime.clone(), work)
     }
-
-    /// Returns `true` if the current event is being replayed from the journal after a restart. See
-    /// [`Builder::data`](crate::Builder::data).
-    ///
-    /// During replay, `emit`, `send`, `spawn` and `stop` do nothing, because they already took effect the
-    /// first time. Check this only in handlers with other side effects, such as printing or calling a web
-    /// service.
-    pub fn is_replay(&self) -> bool {
-        self.core().is_replay()
-    }
-
-    /// Declares that this node's state changes only in response to events. Call this in the `joined` hook.
-    ///
-    /// By default, a node with [`Builder::data`](crate::Builder::data) persists its state one second after a
-    /// call, hook or closure may have changed it, because replaying the journal does not repeat those. With
-    /// this declaration, the state is written only at checkpoints.
-    pub fn set_event_sourced(&self) {
-        self.core().event_sourced.store(true, Relaxed);
-    }
-
-    /// Returns the monotonic time since an arbitrary starting point. In the simulator this is virtual time.
-    ///
-    /// The value is meaningless on other nodes and after a restart. For timestamps that are sent or stored,
-    /// use [`wall`](crate::Cluster::wall).
-    pub fn now(&self) -> Duration {
-        self.core().runtime.now()
-    }
-
-    /// Returns 64 random bits from a generator that the runtime seeds. They are not cryptographically secure.
-    pub fn random(&mut self) -> u64 {
-        self.rng.next_u64()
-    }
-
-    /// Requests the node to stop once it has handled its queued messages, and returns without waiting. See
-    /// [`NodeHandle::stop`].
-    pub fn stop(&self) {
-        self.core().request_stop();
-    }
 }
 
+/// # Later turns
 impl<N: Send + 'static> Context<N> {
     /// Runs `future` in the background, then passes its output to the closure `turn`. Like a handler, the
     /// closure has exclusive access to the node.

@@ -164,6 +164,7 @@ impl<T> fmt::Debug for Feed<T> {
     }
 }
 
+/// # Subscribing to events
 impl Cluster {
     /// Subscribes to the events of type `E` that this node receives. The node does not need a handler for
     /// `E`.

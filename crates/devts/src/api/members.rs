@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::panic::Location;
 use std::sync::atomic::Ordering::Relaxed;
 
+/// # Members
 impl Cluster {
     /// Returns all live members, including this node and [guests](Member::is_guest). This does no I/O.
     pub fn view(&self) -> View {

@@ -11,6 +11,7 @@ use crate::sync::oneshot::oneshot;
 use devts_codec::encode::WithCodec;
 use devts_proto::NodeId;
 
+/// # Diagnostics of other members
 impl Cluster {
     /// Returns all nodes that `member` knows of: the members of its view, including itself, and nodes that
     /// have failed or left.

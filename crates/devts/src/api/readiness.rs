@@ -41,6 +41,7 @@ pub async fn until_unready(cluster: &Cluster, member: NodeId) {
     std::future::pending().await
 }
 
+/// # Readiness
 impl Cluster {
     /// Makes [`Process::can_serve`](crate::Process::can_serve) and [`Process::ready`](crate::Process::ready)
     /// fail with `reason`, until [`mark_ready`](Cluster::mark_ready) is called.

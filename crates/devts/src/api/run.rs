@@ -1,4 +1,4 @@
-//! `run_until` and `try_run_until`, which keep an application's nodes running until it is time to shut down.
+//! Stops several nodes in order, and runs nodes that have no `Process` until it is time to shut down.
 
 use crate::api::cluster::Cluster;
 use crate::api::handle::{NodeHandle, StopError, failure};
@@ -11,43 +11,37 @@ use std::error::Error as StdError;
 use std::pin::pin;
 
 impl<N> NodeHandle<N> {
-    /// Runs the node until `future` completes, then stops it. Returns early if the node stops by itself.
-    ///
-    /// Choose this over [`Process::run_until`](crate::Process::run_until) only for a node that was started
-    /// without a `Process`.
-    ///
-    /// The future's output is discarded. If it is a `Result`, use
-    /// [`try_run_until`](NodeHandle::try_run_until). To run several nodes, use the function [`run_until`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # struct Quiet;
-    /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
-    /// # fn main() -> devts::Result { devts::block_on(async {
-    /// let stop = devts::ctrl_c();
-    /// let node = devts::join(2233, Quiet).await?;
-    /// node.run_until(stop).await
-    /// # }) }
-    /// ```
+    /// Use [`Process::run_until`](crate::Process::run_until) instead. This is [`run_until`] for one node.
     ///
     /// # Errors
     ///
-    /// Returns the [`StopError`] if the node failed or did not stop cleanly. See [`NodeHandle::stop`].
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the returned future also drops `future`. The node keeps running, unless its shutdown has
-    /// already started.
+    /// See [`run_until`].
+    #[doc(hidden)]
     pub async fn run_until(&self, future: impl Future) -> Result {
         run_until(future, [&**self]).await
     }
+
+    /// Use [`Process::run_until`](crate::Process::run_until) instead. This is [`try_run_until`] for one node.
+    ///
+    /// # Errors
+    ///
+    /// See [`try_run_until`].
+    #[doc(hidden)]
+    pub async fn try_run_until<T, E>(
+        &self,
+        future: impl IntoFuture<Output = std::result::Result<T, E>>,
+    ) -> Result
+    where
+        E: Into<Box<dyn StdError + Send + Sync>>,
+    {
+        try_run_until(future, [self]).await
+    }
 }
 
-/// Runs the nodes until the future completes or one of them stops by itself, then stops them all.
+/// Use [`Process::run_until`](crate::Process::run_until) instead.
 ///
-/// Choose this over [`Process::run_until`](crate::Process::run_until) only for nodes that were started
-/// without a `Process`.
+/// Runs nodes that have no `Process` until the future completes or one of them stops by itself, then stops
+/// them all.
 ///
 /// The nodes first wait together for their [stop guards](Cluster::delay_stop), so work that is still running
 /// can use any of them. Then they stop in the given order: list a node before the nodes that it uses.
@@ -79,16 +73,16 @@ impl<N> NodeHandle<N> {
 ///
 /// If the returned future is dropped while it waits for `future`, the nodes keep running. If it is dropped
 /// during the shutdown, nodes that have not been stopped yet keep running.
+#[doc(hidden)]
 pub async fn run_until<const COUNT: usize>(future: impl Future, nodes: [&Cluster; COUNT]) -> Result {
     const { assert!(COUNT > 0, "there is no node to run") };
     output_unless_stopped(future, &nodes).await;
     Ok(stop_all(&nodes).await?)
 }
 
-/// Like [`run_until`], for a future that can fail, such as a server.
+/// Use [`Process::run_until`](crate::Process::run_until) instead.
 ///
-/// Choose this over [`Process::run_until`](crate::Process::run_until) only for nodes that were started
-/// without a `Process`.
+/// Like [`run_until`], for a future that can fail, such as a server.
 ///
 /// ```
 /// # struct Shop;
@@ -109,6 +103,7 @@ pub async fn run_until<const COUNT: usize>(future: impl Future, nodes: [&Cluster
 /// # Cancel safety
 ///
 /// See [`run_until`].
+#[doc(hidden)]
 pub async fn try_run_until<T, E, const COUNT: usize>(
     future: impl IntoFuture<Output = std::result::Result<T, E>>,
     nodes: [&Cluster; COUNT],
@@ -132,23 +127,6 @@ pub(crate) fn conclude(earlier_failure: Option<StopError>, served: Result, stopp
         log::warn!(target: "devts", "the server has failed after a node did: {}", error.line());
     }
     Err(failure.into())
-}
-
-impl<N> NodeHandle<N> {
-    /// Like [`run_until`](NodeHandle::run_until), for a future that can fail, such as a server.
-    ///
-    /// # Errors
-    ///
-    /// See [`try_run_until`].
-    pub async fn try_run_until<T, E>(
-        &self,
-        future: impl IntoFuture<Output = std::result::Result<T, E>>,
-    ) -> Result
-    where
-        E: Into<Box<dyn StdError + Send + Sync>>,
-    {
-        try_run_until(future, [self]).await
-    }
 }
 
 /// Returns the future's output, or `None` if one of the nodes stops first.

@@ -28,6 +28,16 @@ impl fmt::Debug for StopGuard {
     }
 }
 
+/// # Stopping
+///
+/// [`Process::run_until`](crate::Process::run_until) stops the nodes, so most programs need none of these
+/// methods. They let the tasks of a node take part in that stop, which has three phases:
+///
+/// | Phase | Starts | Wait for it, or check it | Guards for work that should finish |
+/// |---|---|---|---|
+/// | Draining | At the stop signal | [`draining`](Cluster::draining), [`is_draining`](Cluster::is_draining) | [`start_work`](Cluster::start_work) returns no more |
+/// | Requested | When the server has exited | [`stop_requested`](Cluster::stop_requested) | [`delay_stop`](Cluster::delay_stop) returns no more |
+/// | Stopping | When all guards are dropped or have expired | [`is_stopping`](Cluster::is_stopping) | |
 impl Cluster {
     /// Makes a requested stop wait for the returned guard, for at most `grace` after the request.
     ///
@@ -145,8 +155,9 @@ impl Cluster {
     /// guards.
     ///
     /// [`stop`](crate::NodeHandle::stop), [`stopped`](crate::NodeHandle::stopped) and
-    /// [`run_until`](crate::run_until) then return [`StopError::Failed`](crate::errors::StopError::Failed). A
-    /// `main` that returns this error exits with a non-zero code, so that a supervisor sees the failure.
+    /// [`run_until`](crate::Process::run_until) then return
+    /// [`StopError::Failed`](crate::errors::StopError::Failed). A `main` that returns this error exits with a
+    /// non-zero code, so that a supervisor sees the failure.
     ///
     /// ```
     /// # struct Sensor;

@@ -18,6 +18,7 @@ impl Histogram {
     }
 }
 
+/// # Diagnostics and metrics
 impl Cluster {
     /// Explains why `node` is, or is not, in this node's view.
     ///

@@ -18,6 +18,7 @@ const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(100);
 /// therefore receives at most 200 new statuses per second, at any cluster size.
 const INTERVAL_PER_MEMBER: Duration = Duration::from_millis(5);
 
+/// # Statuses
 impl Cluster {
     /// Publishes a small value that changes often, such as a load or a digest. All members can read it with
     /// [`Member::status`](crate::Member::status).

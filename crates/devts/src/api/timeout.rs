@@ -6,6 +6,7 @@ use std::fmt;
 use std::pin::pin;
 use std::time::Duration;
 
+/// # Timeouts
 impl Cluster {
     /// Runs a future for at most `limit`, counted from this call. Code that uses this works unchanged on
     /// tokio, on smol and in the simulator.

@@ -111,8 +111,7 @@ impl<T: Serialize, R> Serialize for Named<T, R> {
     }
 }
 
-/// Only used to check that receivers can decode the value. Handlers receive a typed event, or raw bytes
-/// through [`App::on_named`](crate::closures::App::on_named).
+/// Only used to check that receivers can decode the value. Handlers receive a typed event.
 impl<'de, T: Deserialize<'de>, R> Deserialize<'de> for Named<T, R> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Named<T, R>, D::Error> {
         let value = T::deserialize(deserializer)?;

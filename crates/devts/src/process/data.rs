@@ -51,6 +51,7 @@ impl Settings {
     }
 }
 
+/// # The data directory
 impl Process {
     /// Creates a process for a test: it runs alone on loopback, and keeps its data in a temporary directory.
     ///

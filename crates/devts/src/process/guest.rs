@@ -26,6 +26,7 @@ use std::time::Duration;
 /// How long the seed addresses get to resolve before the guest settles for a loopback port.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// # Scripts and tools
 impl Process {
     /// Returns a builder that joins a node as a [guest](Builder::guest), for a script or a tool.
     ///
@@ -46,9 +47,9 @@ impl Process {
     ///
     /// # Errors
     ///
-    /// Awaiting the builder fails as [`join`] does. A guest never founds a cluster, so it also fails with
-    /// [`JoinError::Config`] if the process has no seed addresses, and with [`JoinError::NobodyAnswered`] if
-    /// no member responds.
+    /// Awaiting the builder can fail with the [errors of any node](Builder#errors). A guest never founds a
+    /// cluster, so it also fails with [`JoinError::Config`] if the process has no seed addresses, and with
+    /// [`JoinError::NobodyAnswered`] if no member responds.
     ///
     /// # Cancel safety
     ///

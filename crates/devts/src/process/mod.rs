@@ -70,6 +70,15 @@ use std::time::Duration;
 ///
 /// A `Process` is cheap to clone. Dropping it does not stop its nodes.
 ///
+/// | To | Use |
+/// |---|---|
+/// | create it for a program, a library or a test | [`from_env`](Process::from_env), [`new`](Process::new), [`temporary`](Process::temporary) |
+/// | start a node | [`join`](Process::join) |
+/// | give a node a directory | [`path`](Process::path), or for a store [`disk`](Process::disk) |
+/// | answer the probe of a load balancer | [`can_serve`](Process::can_serve) |
+/// | run until a stop signal | [`run_until`](Process::run_until), with [`shutdown_signal`](Process::shutdown_signal) for a server |
+/// | stop now | [`stop`](Process::stop) |
+///
 /// # Moving from one port per node
 ///
 /// A program that calls [`join`] for each of its nodes has a port per node. You can move it to a `Process`
@@ -118,6 +127,7 @@ struct State {
     is_stopping: bool,
 }
 
+/// # Creating a process, and starting its nodes
 impl Process {
     /// Creates a process from the `DEVTS_*` environment variables.
     ///
@@ -274,7 +284,7 @@ impl Process {
     ///
     /// # Errors
     ///
-    /// Awaiting the builder fails as [`join`] does. It also returns
+    /// Awaiting the builder can fail with the [errors of any node](Builder#errors). It also returns
     /// [`JoinError::Config`](crate::errors::JoinError::Config) if a later node sets an address, cluster name,
     /// security or admission rule of its own, and [`JoinError::Stopped`](crate::errors::JoinError::Stopped)
     /// if the process is stopping. The nodes that have already joined keep running.

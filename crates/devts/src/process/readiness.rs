@@ -42,6 +42,7 @@ impl fmt::Display for NotReady {
 
 impl std::error::Error for NotReady {}
 
+/// # Readiness
 impl Process {
     /// Checks whether a load balancer should send requests to this instance. Use it for a `/ready` route.
     ///

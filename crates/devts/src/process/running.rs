@@ -56,6 +56,7 @@ impl<T, E: Into<Box<dyn StdError + Send + Sync>>> Outcome for std::result::Resul
     }
 }
 
+/// # Running and stopping
 impl Process {
     /// Runs `server` until it completes or a node stops, then [stops](Process::stop) all nodes.
     ///

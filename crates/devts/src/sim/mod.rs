@@ -79,6 +79,9 @@
 //! The first few seeds run twice to check for nondeterminism. If your node iterates over a `HashMap`, reads
 //! `SystemTime` or uses its own source of randomness, the two runs diverge and the test fails.
 //!
+//! To test what happens when a node is offline for days, shorten `engine.forget_after` in the nodes'
+//! [`Config`](crate::Config), so that minutes of virtual time have the same effect.
+//!
 //! To test the upgrade from one release of your program to the next, use [`Sim::releases`].
 //!
 //! # What is simulated

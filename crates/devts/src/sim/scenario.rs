@@ -140,7 +140,7 @@ impl<N: Node> Sim<N> {
     }
 
     /// Like [`Sim::nodes`], but the closure returns a [`Builder`], so that it can set the configuration or
-    /// the member info, or use an [`crate::closures::app`].
+    /// the member info.
     ///
     /// The simulator sets the address and the runtime. It also sets the node id unless the builder has one.
     ///

@@ -25,13 +25,37 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Starts a node without a [`Process`](crate::Process), and joins it to a cluster.
+/// Use [`Process::join`](crate::Process::join) instead, except where the simulator needs a [`Builder`].
 ///
-/// Programs usually call [`Process::join`](crate::Process::join), so choose this function only for a node
-/// that needs a port of its own and no settings from the environment, such as one of several members in a
-/// test.
+/// This returns a builder for a node without a process. The node has a port of its own, and takes no settings
+/// from the environment. [`Builder`] describes the errors and the cancel safety.
 ///
-/// This returns a [`Builder`]. Set any options on it, then await it to get the node's [`NodeHandle`].
+/// # Examples
+///
+/// ```
+/// # use devts::{Node, Result};
+/// # struct Quiet;
+/// # #[devts::node("quiet")] impl Node for Quiet {}
+/// # fn main() -> Result { devts::block_on(async {
+/// let first = devts::join((), Quiet).await?;
+/// let second = devts::join(first.address(), Quiet).must_join().await?;
+/// assert_eq!(second.view().len(), 2);
+/// # second.stop().await?; Ok(first.stop().await?) }) }
+/// ```
+pub fn join<N: Node>(seeds: impl ToSeeds, node: N) -> Builder<N> {
+    let mut events = Events::new();
+    N::events(&mut events);
+    let mut builder = Builder::new(seeds.to_seeds(), node, N::kind().to_string(), events);
+    builder.options.default_events_from = N::EVENTS_FROM;
+    builder
+}
+
+/// The options of a node that is about to join a cluster. Created by [`Process::join`](crate::Process::join).
+///
+/// Await the builder to start the node, and to get its [`NodeHandle`].
+///
+/// The addresses, the security and the number of instances usually come from [environment
+/// variables](crate::Process::from_env). The options of a process's first node override them.
 ///
 /// The node connects to its [seed addresses](ToSeeds), and joins the cluster of the first member that
 /// responds. It then restores a snapshot from a member of the same kind, and runs its `joined` hook.
@@ -54,36 +78,7 @@ use std::time::Duration;
 ///
 /// # Cancel safety
 ///
-/// If the future is dropped, the node stops in the background and releases its port. Other members may have
-/// seen it join.
-///
-/// # Examples
-///
-/// ```
-/// # use devts::{Node, Result};
-/// # struct Quiet;
-/// # #[devts::node("quiet")] impl Node for Quiet {}
-/// # fn main() -> Result { devts::block_on(async {
-/// let first = devts::join((), Quiet).await?;
-/// let second = devts::join(first.address(), Quiet).must_join().await?;
-/// assert_eq!(second.view().len(), 2);
-/// # second.stop().await?; Ok(first.stop().await?) }) }
-/// ```
-pub fn join<N: Node>(seeds: impl ToSeeds, node: N) -> Builder<N> {
-    let mut events = Events::new();
-    N::events(&mut events);
-    let mut builder = Builder::new(seeds.to_seeds(), node, N::kind().to_string(), events);
-    builder.options.default_events_from = N::EVENTS_FROM;
-    builder
-}
-
-/// The options of a node that is about to join a cluster. Created by [`Process::join`](crate::Process::join)
-/// and by [`join`].
-///
-/// Await the builder to start the node. See [`join`] for errors and cancel safety.
-///
-/// The addresses, the security and the number of instances usually come from [environment
-/// variables](crate::Process::from_env). The options of a process's first node override them.
+/// If the future is dropped, the node stops in the background. Other members may have seen it join.
 ///
 /// # Examples
 ///
@@ -122,6 +117,7 @@ impl<N> fmt::Debug for Builder<N> {
     }
 }
 
+/// # Identity and data
 impl<N: Node> Builder<N> {
     pub(crate) fn new(seeds: Vec<String>, node: N, kind: String, events: Events<N>) -> Builder<N> {
         let starter: Starter = Box::new(start_alone);
@@ -132,36 +128,14 @@ impl<N: Node> Builder<N> {
         Builder { starter, ..self }
     }
 
-    /// Prevents the node from starting a new cluster on its own.
+    /// Persists the node's state in this directory, so that it survives a restart of the whole cluster. The
+    /// node must have `#[snapshot]` and `#[restore]` methods.
     ///
-    /// If no seed responds within the join timeout, the join fails with [`JoinError::NobodyAnswered`]. With
-    /// [`Builder::expect`], a majority of the expected nodes can still form a cluster together.
-    ///
-    /// The join also fails, with [`JoinError::Unreachable`], if members cannot connect to the
-    /// [advertised](Builder::advertise) address.
-    pub fn must_join(mut self) -> Self {
-        self.options.must_join = true;
+    /// The events that a turn emits are written to a write-ahead log and fsynced before other nodes or the
+    /// caller can observe the turn's effects.
+    pub fn data(mut self, directory: impl Into<PathBuf>) -> Self {
+        self.options.data = Some(directory.into());
         self
-    }
-
-    /// Joins as a guest: a client that connects to the cluster without taking on any duties, like the `devts`
-    /// command.
-    ///
-    /// A guest sees the members, receives all events, and can emit and send. It does not monitor other
-    /// members, count towards a majority, forward events, or exchange snapshots. Its kind is `devts.guest`,
-    /// and this option implies [`Builder::must_join`].
-    ///
-    /// This option is for a node that is started with [`join`]. With a `Process`, use
-    /// [`Process::join_as_guest`](crate::Process::join_as_guest) instead.
-    ///
-    /// A guest relies on the members to learn about failures. In clusters of up to 64 members, it also clears
-    /// its view when it loses contact with all of them. It can use the certificate of its machine: if that
-    /// is bound to a node id, the guest takes an id derived from it.
-    pub fn guest(mut self) -> Self {
-        self.options.kind = GUEST.into();
-        self.options.default_events_from = None;
-        (self.events.snapshot, self.events.restore, self.events.merge) = (None, None, None);
-        self.must_join()
     }
 
     /// Joins the node under a name, so that it replicates only with nodes of the same type and name.
@@ -210,6 +184,45 @@ impl<N: Node> Builder<N> {
         self
     }
 
+    /// Stores the node's id in this directory, so that a restart keeps it. Use it for a node that manages its
+    /// own files, and places data by node id. A node with [`Builder::data`] already keeps its id.
+    ///
+    /// Give the id a directory of its own, on the same volume as the files. A node that loses them then
+    /// returns as a new member. As with `data`, the directory is locked while the node runs, and the join
+    /// fails if the directory belongs to another cluster or kind, or is a copy of that of a running node.
+    /// Open your own files in the `joined` hook, so that this lock protects them from a second process too.
+    ///
+    /// ```no_run
+    /// # async fn example(process: devts::Process, blobs: impl devts::Node) -> devts::Result {
+    /// let node = process.join(blobs).keep_id(process.path("id")?).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn keep_id(mut self, directory: impl Into<PathBuf>) -> Self {
+        self.options.id_directory = Some(directory.into());
+        self
+    }
+
+    /// Sets the node's id. By default, each start chooses a random id, unless the node has stored one with
+    /// [`Builder::data`] or [`Builder::keep_id`].
+    ///
+    /// A process that starts with the id of a killed process replaces it immediately. If the previous process
+    /// is still running, the new one waits for it to exit, and fails with [`JoinError::IdInUse`] when the
+    /// join timeout expires.
+    pub fn node_id(mut self, id: NodeId) -> Self {
+        self.options.id = Some(id);
+        self
+    }
+
+    /// Sets metadata that all members can read with [`Member::info`](crate::Member::info). It may be up to 4
+    /// KiB when encoded.
+    pub fn info(mut self, info: &impl Serialize) -> Self {
+        self.options.info = encode_info(info);
+        self
+    }
+}
+
+/// # Forming a cluster
+impl<N: Node> Builder<N> {
     /// Sets the expected number of nodes of this kind, so that they form a single cluster regardless of their
     /// start order.
     ///
@@ -222,6 +235,9 @@ impl<N: Node> Builder<N> {
     /// reach. Nodes of other kinds should use [`Builder::must_join`].
     ///
     /// [`Process::from_env`](crate::Process::from_env) takes the number from `DEVTS_EXPECT`.
+    ///
+    /// A single instance restarts at once if it expects one node and lists no address but its own. It waits a
+    /// second or two if its store has other replicas, or if it has a seed list and an empty directory.
     ///
     /// ```no_run
     /// # use devts::{Node, Result};
@@ -237,6 +253,18 @@ impl<N: Node> Builder<N> {
         self
     }
 
+    /// Prevents the node from starting a new cluster on its own.
+    ///
+    /// If no seed responds within the join timeout, the join fails with [`JoinError::NobodyAnswered`]. With
+    /// [`Builder::expect`], a majority of the expected nodes can still form a cluster together.
+    ///
+    /// The join also fails, with [`JoinError::Unreachable`], if members cannot connect to the
+    /// [advertised](Builder::advertise) address.
+    pub fn must_join(mut self) -> Self {
+        self.options.must_join = true;
+        self
+    }
+
     /// Sets whether the node starts even though most of the [expected](Builder::expect) nodes are down. The
     /// default is `false`.
     ///
@@ -248,41 +276,6 @@ impl<N: Node> Builder<N> {
     /// effect on founding with [`Builder::must_join`], and cannot be combined with [`OnMinority::Stop`].
     pub fn start_alone(mut self, is_allowed: bool) -> Self {
         self.options.start_alone = Some(is_allowed);
-        self
-    }
-
-    /// Sets whether the node gives up duties while it is slow or hangs. The default is `true`.
-    ///
-    /// Such a node leaves the load balancer, and later loses its keys, and its leadership and vote in a
-    /// store. Pass `false` if that happens to instances that work as intended. The node then logs its state,
-    /// and a hang still fails [`Process::ready`](crate::Process::ready), but the node acts and announces as
-    /// if it were well. The option does not affect load shedding, elections or a full disk.
-    ///
-    /// The later nodes of a process inherit the option from its first node.
-    /// [`Process::from_env`](crate::Process::from_env) reads `DEVTS_HEALTH=report` as `false`.
-    pub fn enforce_health(mut self, is_enforced: bool) -> Self {
-        self.options.enforce_health = Some(is_enforced);
-        self
-    }
-
-    /// Sets what the node does when it cannot reach a majority of the [expected](Builder::expect) nodes. By
-    /// default it keeps running.
-    pub fn on_minority(mut self, what: OnMinority) -> Self {
-        self.options.on_minority = what;
-        self
-    }
-
-    /// Sets how long a member may be unresponsive before it is removed. The default is 2 s, or 5 s with
-    /// [`Profile::Wan`].
-    ///
-    /// Choose two seconds more than the longest pause of a healthy process, such as a throttled container,
-    /// and use the same value on all nodes. [`Cluster::stats`](crate::Cluster::stats) shows a member as
-    /// suspected after one second of silence.
-    ///
-    /// A longer timeout delays failure detection: when a host or its network fails, requests to it wait this
-    /// long, and emitters are blocked for up to 5 s. A process that exits is still removed immediately.
-    pub fn remove_after(mut self, silence: Duration) -> Self {
-        self.options.remove_after = Some(silence);
         self
     }
 
@@ -308,35 +301,28 @@ impl<N: Node> Builder<N> {
         self
     }
 
-    /// Sets the node's id. By default, each start chooses a random id, unless the node has stored one with
-    /// [`Builder::data`] or [`Builder::keep_id`].
+    /// Use [`Process::join_as_guest`](crate::Process::join_as_guest) instead, unless the node has no process.
     ///
-    /// A process that starts with the id of a killed process replaces it immediately. If the previous process
-    /// is still running, the new one waits for it to exit, and fails with [`JoinError::IdInUse`] when the
-    /// join timeout expires.
-    pub fn node_id(mut self, id: NodeId) -> Self {
-        self.options.id = Some(id);
-        self
+    /// This joins as a guest: a client that connects to the cluster without taking on any duties, like the
+    /// `devts` command.
+    ///
+    /// A guest sees the members, receives all events, and can emit and send. It does not monitor other
+    /// members, count towards a majority, forward events, or exchange snapshots. Its kind is `devts.guest`,
+    /// and this option implies [`Builder::must_join`].
+    ///
+    /// A guest relies on the members to learn about failures. In clusters of up to 64 members, it also clears
+    /// its view when it loses contact with all of them. It can use the certificate of its machine: if that
+    /// is bound to a node id, the guest takes an id derived from it.
+    pub fn guest(mut self) -> Self {
+        self.options.kind = GUEST.into();
+        self.options.default_events_from = None;
+        (self.events.snapshot, self.events.restore, self.events.merge) = (None, None, None);
+        self.must_join()
     }
+}
 
-    /// Stores the node's id in this directory, so that a restart keeps it. Use it for a node that manages its
-    /// own files, and places data by node id. A node with [`Builder::data`] already keeps its id.
-    ///
-    /// Give the id a directory of its own, on the same volume as the files. A node that loses them then
-    /// returns as a new member. As with `data`, the directory is locked while the node runs, and the join
-    /// fails if the directory belongs to another cluster or kind, or is a copy of that of a running node.
-    /// Open your own files in the `joined` hook, so that this lock protects them from a second process too.
-    ///
-    /// ```no_run
-    /// # async fn example(process: devts::Process, blobs: impl devts::Node) -> devts::Result {
-    /// let node = process.join(blobs).keep_id(process.path("id")?).await?;
-    /// # Ok(()) }
-    /// ```
-    pub fn keep_id(mut self, directory: impl Into<PathBuf>) -> Self {
-        self.options.id_directory = Some(directory.into());
-        self
-    }
-
+/// # Addresses and security
+impl<N: Node> Builder<N> {
     /// Sets the address to listen on: `host:port`, or just a port on 127.0.0.1. The default is an ephemeral
     /// port on 127.0.0.1, unless the process takes another one [from the
     /// environment](crate::Process::from_env).
@@ -384,41 +370,6 @@ impl<N: Node> Builder<N> {
         self
     }
 
-    /// Replaces the configuration with a preset. This overrides earlier calls to [`Builder::config`] and
-    /// [`Builder::timeout`].
-    pub fn profile(self, profile: Profile) -> Self {
-        self.config(profile.into())
-    }
-
-    /// Replaces the configuration. This overrides earlier calls to [`Builder::timeout`].
-    pub fn config(mut self, config: Config) -> Self {
-        (self.options.config, self.options.timeout) = (config, None);
-        self.options.has_own_config = true;
-        self
-    }
-
-    /// Sets the join timeout. The default is 30 s. It is extended for as long as a snapshot transfer makes
-    /// progress.
-    pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.options.timeout = Some(timeout);
-        self
-    }
-
-    /// Sets the runtime on which the node runs.
-    ///
-    /// By default this is the current tokio runtime. Outside of one, the node uses smol if the `smol` feature
-    /// is enabled, and otherwise fails to join.
-    pub fn runtime(mut self, runtime: impl Runtime) -> Self {
-        self.options.runtime = Some(Arc::new(runtime));
-        self
-    }
-
-    /// Sets a custom transport for the node's connections, in place of the runtime's default.
-    pub fn transport(mut self, transport: impl Transport) -> Self {
-        self.options.transport = Some(Arc::new(transport));
-        self
-    }
-
     /// Sets how links are encrypted and authenticated. Without this option, a node can only bind loopback
     /// addresses.
     ///
@@ -459,27 +410,88 @@ impl<N: Node> Builder<N> {
         self.options.rule = Some(Admission::new(rule));
         self
     }
+}
 
-    /// Persists the node's state in this directory, so that it survives a restart of the whole cluster. The
-    /// node must have `#[snapshot]` and `#[restore]` methods.
-    ///
-    /// The events that a turn emits are written to a write-ahead log and fsynced before other nodes or the
-    /// caller can observe the turn's effects.
-    pub fn data(mut self, directory: impl Into<PathBuf>) -> Self {
-        self.options.data = Some(directory.into());
-        self
-    }
-
-    /// Sets metadata that all members can read with [`Member::info`](crate::Member::info). It may be up to 4
-    /// KiB when encoded.
-    pub fn info(mut self, info: &impl Serialize) -> Self {
-        self.options.info = encode_info(info);
-        self
-    }
-
+/// # Failures
+impl<N: Node> Builder<N> {
     /// Sets what the node does when a handler or hook panics. By default it stops.
     pub fn on_panic(mut self, what: OnPanic) -> Self {
         self.options.on_panic = what;
+        self
+    }
+
+    /// Sets what the node does when it cannot reach a majority of the [expected](Builder::expect) nodes. By
+    /// default it keeps running.
+    pub fn on_minority(mut self, what: OnMinority) -> Self {
+        self.options.on_minority = what;
+        self
+    }
+
+    /// Sets how long a member may be unresponsive before it is removed. The default is 2 s, or 5 s with
+    /// [`Profile::Wan`].
+    ///
+    /// Choose two seconds more than the longest pause of a healthy process, such as a throttled container,
+    /// and use the same value on all nodes. [`Cluster::stats`](crate::Cluster::stats) shows a member as
+    /// suspected after one second of silence.
+    ///
+    /// A longer timeout delays failure detection: when a host or its network fails, requests to it wait this
+    /// long, and emitters are blocked for up to 5 s. A process that exits is still removed immediately.
+    pub fn remove_after(mut self, silence: Duration) -> Self {
+        self.options.remove_after = Some(silence);
+        self
+    }
+
+    /// Sets whether the node gives up duties while it is slow or hangs. The default is `true`.
+    ///
+    /// Such a node leaves the load balancer, and later loses its keys, and its leadership and vote in a
+    /// store. Pass `false` if that happens to instances that work as intended. The node then logs its state,
+    /// and a hang still fails [`Process::ready`](crate::Process::ready), but the node acts and announces as
+    /// if it were well. The option does not affect load shedding, elections or a full disk.
+    ///
+    /// The later nodes of a process inherit the option from its first node.
+    /// [`Process::from_env`](crate::Process::from_env) reads `DEVTS_HEALTH=report` as `false`.
+    pub fn enforce_health(mut self, is_enforced: bool) -> Self {
+        self.options.enforce_health = Some(is_enforced);
+        self
+    }
+}
+
+/// # Limits, timeouts and the runtime
+impl<N: Node> Builder<N> {
+    /// Replaces the configuration with a preset. This overrides earlier calls to [`Builder::config`] and
+    /// [`Builder::timeout`].
+    pub fn profile(self, profile: Profile) -> Self {
+        self.config(profile.into())
+    }
+
+    /// Replaces the configuration. This overrides earlier calls to [`Builder::timeout`].
+    pub fn config(mut self, config: Config) -> Self {
+        (self.options.config, self.options.timeout) = (config, None);
+        self.options.has_own_config = true;
+        self
+    }
+
+    /// Sets the join timeout. The default is 30 s. It is extended for as long as a snapshot transfer makes
+    /// progress.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.options.timeout = Some(timeout);
+        self
+    }
+
+    /// Sets a custom transport for the node's connections, in place of the runtime's default.
+    pub fn transport(mut self, transport: impl Transport) -> Self {
+        self.options.transport = Some(Arc::new(transport));
+        self
+    }
+
+    /// Use [`Process::with_runtime`](crate::Process::with_runtime) instead, unless the node has no process.
+    ///
+    /// This sets the runtime of the node.
+    ///
+    /// By default this is the current tokio runtime. Outside of one, the node uses smol if the `smol` feature
+    /// is enabled, and otherwise fails to join.
+    pub fn runtime(mut self, runtime: impl Runtime) -> Self {
+        self.options.runtime = Some(Arc::new(runtime));
         self
     }
 }

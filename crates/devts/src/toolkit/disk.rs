@@ -45,6 +45,7 @@ pub fn extend_join(cluster: &Cluster) {
     *crate::sync::lock(&cluster.core.joining.extended_at) = Some(cluster.core.runtime.now());
 }
 
+/// # Files of your own
 impl Cluster {
     /// Opens a directory on the node's runtime, and creates it if necessary. In a simulation, it is on the
     /// simulated disk. This method blocks, so call it within [`unblock_disk`].

@@ -17,7 +17,6 @@
 //! | share a value between a node and its handles | [`extension`] |
 //! | do disk I/O, for example on a [`Journal`](crate::data::Journal) | [`unblock_disk`], [`Cluster::open_directory`], [`Cluster::open_when_unlocked`] |
 //! | store or replicate values of a user's type | with the feature `cbor`: `to_cbor`, `to_cbor_unchecked`, `from_cbor_seed` |
-//! | stay up until other stopping processes have finished their work | [`Cluster::stand_by`] |
 //!
 //! Functions that act for a node take its [`Cluster`]. A [`Context`](crate::Context) and a
 //! [`NodeHandle`](crate::NodeHandle) both dereference to it.

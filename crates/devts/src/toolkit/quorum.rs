@@ -17,6 +17,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+/// # Requests to a quorum
 impl Cluster {
     /// Sends a request to all `nodes` in parallel, and returns as soon as `quorum` of them have replied. The
     /// result has the replies so far, each with its node.

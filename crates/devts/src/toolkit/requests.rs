@@ -20,6 +20,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_m
 /// The output of [`Cluster::request_all`]: each member with its reply or error, in the order of their ids.
 pub type Replies<R> = Vec<(Member, Result<R, RequestError>)>;
 
+/// # Requests by key or to all members
 impl Cluster {
     /// Sends a request to the member of `kind` that [owns](crate::membership::View::owners) `key`, and waits
     /// for the reply.

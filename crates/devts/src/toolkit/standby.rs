@@ -1,4 +1,6 @@
 //! Keeps a stopping node up for the sake of other processes, after its own process has finished its work.
+//!
+//! These methods are stable, but hidden from the documentation, because only the store and the hub need them.
 
 use crate::api::cluster::Cluster;
 use crate::api::shutdown::StopGuard;
@@ -28,6 +30,7 @@ impl Cluster {
     ///     }
     /// }
     /// ```
+    #[doc(hidden)]
     pub fn stand_by(&self, limit: Duration) -> Option<StopGuard> {
         self.stop_guard(Purpose::Standby, limit)
     }
@@ -41,6 +44,7 @@ impl Cluster {
     /// # Cancel safety
     ///
     /// This method is cancel safe.
+    #[doc(hidden)]
     pub async fn work_finished(&self) {
         self.core.wait_for_phase(Phase::Standby).await;
     }
@@ -67,6 +71,7 @@ impl Cluster {
     /// # Cancel safety
     ///
     /// This method is cancel safe.
+    #[doc(hidden)]
     pub async fn standby_expired(&self) {
         self.core.wait_for_standby_deadline().await;
     }
@@ -84,6 +89,7 @@ impl Cluster {
     ///     node.time_to_finish().is_some()
     /// }
     /// ```
+    #[doc(hidden)]
     pub fn time_to_finish(&self) -> Option<Duration> {
         self.core.time_to_finish(Duration::ZERO)
     }

@@ -12,7 +12,8 @@ const INTERRUPTED_AFTER: Duration = Duration::from_secs(15);
 
 const INTERRUPTED: &str = "a restore or a recovery has replaced only some nodes of the store. Unless its command is \
     still running, it must be repeated: run `devts restore --replace`, or `devts store recover`, again. To \
-    keep the previous data instead, see \"If a restore fails\" in `docs/backups.md`";
+    keep the previous data instead, see \"Undoing an interrupted restore\" in the API documentation of \
+    `devts_nodes::backup`";
 
 impl Server {
     /// Returns whether this node cannot work because some nodes hold a backup, and others still a replica.
