@@ -1,13 +1,26 @@
 //! `blobs`: a store that grows with its machines. Each key is kept on three of the instances, in a file of up
-//! to 200 MB. `docs/partitioned-stores.md` shows how to run several instances, and explains the design.
+//! to 200 MB. `docs/partitioned-stores.md` explains the design.
+//!
+//! This starts five instances, writes a value through the first, and reads it through the last:
 //!
 //! ```sh
-//! cargo run --example blobs
-//! curl --upload-file README.md localhost:8080/blobs/readme
-//! curl localhost:8080/blobs/readme
+//! cargo build --example blobs
+//! export DEVTS_SEEDS=127.0.0.1:2231,127.0.0.1:2232,127.0.0.1:2233 DEVTS_EXPECT=5
+//! for n in 1 2 3 4 5; do
+//!   DEVTS_BIND=127.0.0.1:223$n HTTP_BIND=127.0.0.1:808$n DEVTS_DATA=devts-data/$n \
+//!     target/debug/examples/blobs &
+//! done
+//! sleep 5
+//! curl --upload-file README.md localhost:8081/blobs/readme
+//! curl localhost:8085/blobs/readme
+//! kill $(jobs -p)
 //! ```
 //!
-//! It takes the `DEVTS_*` variables of [`Process::from_env`], and `HTTP_BIND`. HTTP has no authentication.
+//! Without these variables, it runs alone on port 8080. A key has up to 120 bytes. Retry after a status of
+//! 503 or a broken connection. HTTP has no authentication.
+//!
+//! With `DEVTS_RUNTIME=smol`, an instance runs on smol. `cargo test --example blobs` runs the same node in
+//! the simulator.
 
 mod files;
 mod node;
