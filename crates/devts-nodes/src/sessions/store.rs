@@ -155,7 +155,9 @@ impl SessionStore {
     /// The field in which `axum-login` keeps the id of the user, for [`end_all`](SessionStore::end_all).
     pub const AXUM_LOGIN_USER: &str = "/axum-login.data/user_id";
 
-    /// Creates a store that keeps its sessions in `kv`. The map can hold other keys as well, unless they
+    /// With [`Services`](crate::Services), use [`Services::sessions`](crate::Services::sessions) instead.
+    ///
+    /// This creates a store that keeps its sessions in `kv`. The map can hold other keys as well, unless they
     /// start with `session/` or `sessions/`.
     pub fn new(kv: KvHandle) -> SessionStore {
         SessionStore { shared: Shared::of(&kv), kv, id_source: None }

@@ -35,8 +35,8 @@ impl fmt::Debug for StopGuard {
 ///
 /// | Phase | Starts | Wait for it, or check it | Guards for work that should finish |
 /// |---|---|---|---|
-/// | Draining | At the stop signal | [`draining`](Cluster::draining), [`is_draining`](Cluster::is_draining) | [`start_work`](Cluster::start_work) returns no more |
-/// | Requested | When the server has exited | [`stop_requested`](Cluster::stop_requested) | [`delay_stop`](Cluster::delay_stop) returns no more |
+/// | Draining | At the stop signal | [`draining`](Cluster::draining), [`is_draining`](Cluster::is_draining) | [`start_work`](Cluster::start_work) returns `None` |
+/// | Requested | When the server has exited | [`stop_requested`](Cluster::stop_requested) | [`delay_stop`](Cluster::delay_stop) returns `None` |
 /// | Stopping | When all guards are dropped or have expired | [`is_stopping`](Cluster::is_stopping) | |
 impl Cluster {
     /// Makes a requested stop wait for the returned guard, for at most `grace` after the request.
