@@ -28,6 +28,9 @@ pub type Result<T = ()> = std::result::Result<T, Error>;
 ///
 /// The specific error types of devts are in the [`errors`](crate::errors) module.
 ///
+/// With the feature `anyhow`, `?` converts this type to `anyhow::Error`. To add a context, call
+/// `.map_err(anyhow::Error::from)` first. For the other direction, use [`Error::from_boxed`].
+///
 /// ```
 /// fn parse(text: &str) -> devts::Result<i64> {
 ///     if text.is_empty() {

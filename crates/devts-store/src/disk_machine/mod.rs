@@ -117,6 +117,7 @@ pub trait DiskMachine: Send + 'static {
     ///
     /// The store calls this after 10 s, 1 000 batches or 8 MiB of commands, and more often on a nearly full
     /// volume. It keeps the commands until then, and after a crash applies those that the files have lost.
+    /// It also calls this at other moments, such as a start or a stop.
     ///
     /// An error stops the node even on a full disk, because a second fsync can succeed although the data is
     /// lost.
