@@ -197,7 +197,7 @@ async fn tour() -> Result<bool> {
 
 /// Demonstrates failure detection: a killed process cannot announce that it is leaving.
 async fn show_crash(guide: &mut Guide, ann: &NodeHandle<Notebook>, ben: &NodeHandle<Notebook>) -> Result {
-    let mut eve = Process::start(ann.address().port())?;
+    let mut eve = ChildProcess::start(ann.address().port())?;
     let before = ann.view();
     guide
         .show("6. Eve, a separate process, joins through Ann, who now sees", "5", async || {
@@ -214,18 +214,18 @@ async fn show_crash(guide: &mut Guide, ann: &NodeHandle<Notebook>, ben: &NodeHan
 }
 
 /// A child process that runs one node until it is killed. Dropping this value kills it.
-struct Process(Child);
+struct ChildProcess(Child);
 
-impl Process {
-    fn start(port: u16) -> Result<Process> {
+impl ChildProcess {
+    fn start(port: u16) -> Result<ChildProcess> {
         let program = std::env::current_exe()?;
         let child =
             Command::new(program).args(["--stay", &port.to_string()]).stderr(Stdio::null()).spawn()?;
-        Ok(Process(child))
+        Ok(ChildProcess(child))
     }
 }
 
-impl Drop for Process {
+impl Drop for ChildProcess {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
