@@ -118,12 +118,10 @@ fn all_processes_serve_the_same_map() {
 }
 
 /// Extracts a metric from the Prometheus text format. Each process has one node, so there is one line per
-/// metric.
+/// metric. Without a data directory, the node's id changes at each start, so its label is its kind.
 fn metric(text: &str, name: &str) -> Option<f64> {
-    let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix("{node=\""))?;
-    let (node, value) = line.split_once("\",kind=\"kv\"} ")?;
-    assert_eq!(node.len(), 16, "{line}");
-    value.parse().ok()
+    let series = format!(r#"{name}{{node="kv",kind="kv"}} "#);
+    text.lines().find_map(|line| line.strip_prefix(&series))?.parse().ok()
 }
 
 #[test]
