@@ -59,6 +59,4 @@ jobs:
         with:
           fetch-depth: 0
       - run: rustup update stable
-      - run: cargo install --locked cargo-semver-checks
-      - name: compare the public API with the last release
-        run: cargo semver-checks --workspace --all-features --baseline-rev "$(.ci/last-release --commit)"
+      - run: .ci/semver

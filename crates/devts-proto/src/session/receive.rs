@@ -18,13 +18,15 @@ use bytes::Bytes;
 use core::fmt;
 
 /// A message from the peer, or a notification caused by one.
+///
+/// Not part of the public API, because each new kind of message adds a variant. Programs get the same
+/// information as an `Output` of the engine.
+#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq)]
-#[expect(missing_docs, reason = "the documentation of each variant describes its fields")]
 pub enum Incoming {
     /// The next call. Pass `cost` to [`Session::consumed`] after handling it.
     Call { call: Call, cost: usize },
-    /// The peer has less interest in an unanswered request. Not part of the public API.
-    #[doc(hidden)]
+    /// The peer has less interest in an unanswered request.
     Interest { request: RequestId, interest: Interest },
     /// The reply to a request.
     Reply {
