@@ -15,7 +15,7 @@ use bytes::Bytes;
 use core::time::Duration;
 
 impl Session {
-    /// Sends a one-way event. With a receipt, [`super::Incoming::Delivered`] follows once the peer has
+    /// Sends a one-way event. With a receipt, `Incoming::Delivered` follows once the peer has
     /// acknowledged it.
     pub fn send(&mut self, ty: u16, body: &[u8], receipt: Option<u64>) -> Result<(), CallError> {
         message::put_send(&mut self.scratch, ty);
@@ -142,7 +142,7 @@ impl Session {
         Ok(self.channels.open())
     }
 
-    /// Sends a message on a channel. After a `Full` error, [`super::Incoming::ChannelRoom`] follows once a
+    /// Sends a message on a channel. After a `Full` error, `Incoming::ChannelRoom` follows once a
     /// message of any size fits.
     pub fn channel_send(&mut self, channel: ChannelId, body: &[u8]) -> Result<(), CallError> {
         let len = body.len();

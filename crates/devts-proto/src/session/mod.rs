@@ -3,7 +3,7 @@
 //! Messages travel in three [`Lane`]s. Each is an ordered byte stream with 64-bit offsets, buffered until
 //! acknowledged. After a reconnect, both ends exchange their offsets in a [`Resume`] and continue from there.
 //! Commands such as [`Session::send`] write to the lanes, [`Session::transmit`] reads from them, and
-//! [`Session::receive`] decodes the peer's bytes into [`Incoming`] messages. Channel messages and large
+//! [`Session::receive`] decodes the peer's bytes into `Incoming` messages. Channel messages and large
 //! replies first wait in a backlog, where other messages overtake them.
 //!
 //! Every link starts with a `Resume` from each end. Data, acknowledgements and credit that arrive before the
