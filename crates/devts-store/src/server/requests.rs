@@ -25,11 +25,16 @@ impl Member {
     }
 
     fn refusal(&self, write: &Write, sender: NodeId) -> Option<Refusal> {
-        let replicas = || self.known.members.nodes().count() + 1;
+        let replicas = || self.replica_count();
         let adds_data = write.value.is_some() && matches!(Namespace::of(&write.key), Namespace::Users);
         self.refusal_of_any_proposal()
             .or_else(|| (adds_data && self.volume.is_store_full()).then_some(Refusal::StorageFull))
             .or_else(|| self.writers.refusal(write, sender, replicas, self.replica.map()))
+    }
+
+    /// Returns the number of replicas that share this leader's capacity for uncommitted entries.
+    pub(super) fn replica_count(&self) -> usize {
+        self.known.members.nodes().count() + 1
     }
 }
 

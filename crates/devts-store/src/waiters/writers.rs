@@ -14,7 +14,7 @@ pub(crate) const MAX_WRITES: usize = 1024;
 /// The limit for uncommitted writes in each namespace of the map, and for uncommitted commands. Commands are
 /// limited only by size, because they hold no request open.
 ///
-/// Beyond the limit, a node can still have writes up to its equal share of it, which at most doubles the sum.
+/// Beyond the limit, a node can still have up to its equal share of it, which at most doubles the sum.
 const MAX_WAITING: Load = Load { writes: MAX_WRITES, bytes: 8 << 20 };
 /// The size limits for user entries and leases, including 32 bytes of overhead per entry. Together they must
 /// fit into one snapshot message of 16 MiB.
@@ -34,10 +34,11 @@ pub(crate) struct Writers {
     /// applies the entry.
     placed: BTreeMap<Position, FeedSender<ClientResponse>>,
     /// The uncommitted writes in each [`Namespace`] of the map.
-    write_loads: [WriteLoads; Namespace::COUNT],
-    /// The batches of commands that this node has appended as the leader, each with its last position.
-    batches: VecDeque<(Position, Load)>,
-    command_load: Load,
+    write_loads: [Loads; Namespace::COUNT],
+    /// The batches of commands that this node has appended as the leader, each with its last position and
+    /// its sender.
+    batches: VecDeque<(Position, NodeId, Load)>,
+    command_loads: Loads,
     /// The term of the last applied entry.
     applied_term: u64,
 }
@@ -69,26 +70,30 @@ impl Load {
     }
 }
 
-/// The uncommitted writes in one namespace.
+/// The uncommitted commands, or the uncommitted writes in one namespace.
 #[derive(Debug, Default)]
-struct WriteLoads {
+struct Loads {
     total: Load,
     by_sender: SortedMap<NodeId, Load>,
 }
 
-impl WriteLoads {
-    fn add(&mut self, writer: &Writer) {
-        self.total.add(writer.load);
-        self.by_sender.entry(writer.sender).or_default().add(writer.load);
+impl Loads {
+    fn add(&mut self, sender: NodeId, load: Load) {
+        self.total.add(load);
+        self.by_sender.entry(sender).or_default().add(load);
     }
 
-    fn subtract(&mut self, writer: &Writer) {
-        self.total.subtract(writer.load);
-        let of_sender = self.by_sender.get_mut(&writer.sender).expect("the write was added");
-        of_sender.subtract(writer.load);
+    fn subtract(&mut self, sender: NodeId, load: Load) {
+        self.total.subtract(load);
+        let of_sender = self.by_sender.get_mut(&sender).expect("the load was added");
+        of_sender.subtract(load);
         if of_sender.writes == 0 {
-            self.by_sender.remove(&writer.sender);
+            self.by_sender.remove(&sender);
         }
+    }
+
+    fn of(&self, sender: NodeId) -> Load {
+        self.by_sender.get(&sender).copied().unwrap_or_default()
     }
 
     fn has_capacity(&self, write: &Write, sender: NodeId, replicas: impl FnOnce() -> usize) -> bool {
@@ -96,7 +101,7 @@ impl WriteLoads {
             load.writes < MAX_WAITING.writes / shares
                 && load.bytes + write.len() <= MAX_WAITING.bytes / shares
         };
-        fits(self.total, 1) || fits(self.by_sender.get(&sender).copied().unwrap_or_default(), replicas())
+        fits(self.total, 1) || fits(self.of(sender), replicas())
     }
 }
 
@@ -146,7 +151,7 @@ impl Writers {
     /// Returns the number of uncommitted writes and commands. Forwarded ones are counted on the leader, not
     /// here.
     pub(crate) fn len(&self) -> usize {
-        self.waiting.len() + self.command_load.writes
+        self.waiting.len() + self.command_loads.total.writes
     }
 
     /// Returns the reason to refuse a write, if too many are in flight or the map would be too large.
@@ -183,33 +188,39 @@ impl Writers {
 
     /// Registers a write that was appended at this position.
     pub(crate) fn add(&mut self, at: Position, writer: Writer) {
-        self.write_loads[writer.namespace as usize].add(&writer);
+        self.write_loads[writer.namespace as usize].add(writer.sender, writer.load);
         self.waiting.insert(at, writer);
     }
 
     /// Returns the size of the uncommitted commands.
     pub(crate) fn command_bytes(&self) -> usize {
-        self.command_load.bytes
+        self.command_loads.total.bytes
     }
 
     /// Returns how many further bytes of commands may be appended.
     pub(crate) fn capacity_for_commands(&self) -> usize {
-        MAX_WAITING.bytes.saturating_sub(self.command_load.bytes)
+        MAX_WAITING.bytes.saturating_sub(self.command_loads.total.bytes)
+    }
+
+    /// Returns how many bytes of commands a node may append even without such capacity. Otherwise a busy node
+    /// would take all capacity as soon as it is free, and the retries of a quiet one would rarely find any.
+    pub(crate) fn unused_share(&self, sender: NodeId, replicas: usize) -> usize {
+        (MAX_WAITING.bytes / replicas).saturating_sub(self.command_loads.of(sender).bytes)
     }
 
     /// Registers a batch of commands that ends at the position `last`.
-    pub(crate) fn add_commands(&mut self, last: Position, count: usize, bytes: usize) {
+    pub(crate) fn add_commands(&mut self, sender: NodeId, last: Position, count: usize, bytes: usize) {
         if count > 0 {
             let load = Load { writes: count, bytes };
-            self.command_load.add(load);
-            self.batches.push_back((last, load));
+            self.command_loads.add(sender, load);
+            self.batches.push_back((last, sender, load));
         }
     }
 
     /// Removes the batches of commands that end at or before `until`.
     fn release_commands(&mut self, until: Position) {
-        let count = self.batches.partition_point(|(last, _)| *last <= until);
-        self.batches.drain(..count).for_each(|(_, load)| self.command_load.subtract(load));
+        let count = self.batches.partition_point(|(last, ..)| *last <= until);
+        self.batches.drain(..count).for_each(|(_, sender, load)| self.command_loads.subtract(sender, load));
     }
 
     /// Registers a write that a local task is about to forward. The returned feed yields its outcome from the
@@ -255,7 +266,7 @@ impl Writers {
             return Some((at, Caller::Task(task)));
         }
         let (at, writer) = take_first(&mut self.waiting, until)?;
-        self.write_loads[writer.namespace as usize].subtract(&writer);
+        self.write_loads[writer.namespace as usize].subtract(writer.sender, writer.load);
         Some((at, Caller::Request(writer.reply)))
     }
 

@@ -97,7 +97,7 @@ impl Member {
     ) -> BatchResponse {
         let count = values.len();
         let last_id = values.last().and_then(|payload| Some(Envelope::decode(payload)?.id));
-        let response = self.append_commands(term, values, common);
+        let response = self.append_commands(cx.from(), term, values, common);
         response.last.inspect(|last| self.announcement.on_forwarded(*last));
         match last_id.filter(|_| response.count == count) {
             Some(id) => self.last_forwarded.insert(cx.from(), (term, id)),
@@ -110,6 +110,7 @@ impl Member {
     /// [`Command::term`]).
     pub(super) fn append_commands(
         &mut self,
+        sender: NodeId,
         term: u64,
         payloads: Vec<Bytes>,
         common: &Common,
@@ -117,16 +118,18 @@ impl Member {
         let mut refused = self.refusal_of_any_proposal().or_else(|| common.host.backlog_refusal());
         let mut count = 0;
         let mut bytes = 0;
-        // The last command may exceed the capacity, or small ones could keep a large one out.
-        let in_progress = self.writers.command_bytes() + common.host.backlog_bytes();
-        let capacity = self.writers.capacity_for_commands().min(self.volume.capacity(in_progress));
+        let space = self.volume.capacity(self.writers.command_bytes() + common.host.backlog_bytes());
+        let capacity = self.writers.capacity_for_commands();
         for payload in payloads {
             // The caller's node checks this too, but may learn of it later.
             if self.volume.is_store_full() && may_add_data(&payload, common) {
                 refused.get_or_insert(Refusal::StorageFull);
             }
             let proposal = Proposal::Command(Command { term, payload });
-            if refused.is_some() || bytes >= capacity {
+            let share = || self.writers.unused_share(sender, self.replica_count());
+            // The last command may exceed the capacity, or small ones could keep a large one out.
+            let fits = bytes < space && (bytes < capacity || bytes + proposal.len() <= share());
+            if refused.is_some() || !fits {
                 refused.get_or_insert(Refusal::Busy);
                 break;
             }
@@ -135,7 +138,7 @@ impl Member {
             self.replica.propose(proposal).expect("only a leader admits proposals");
         }
         let last = self.replica.last();
-        self.writers.add_commands(last, count, bytes);
+        self.writers.add_commands(sender, last, count, bytes);
         let is_leader = self.replica.is_leader() && self.replica.term() == term;
         BatchResponse { count, refused, last: is_leader.then_some(last.index) }
     }
@@ -153,7 +156,7 @@ impl Member {
             let values = seal(&calls, common.clocks.time(cx.wall(), now, common.machine.time()));
             let batch = common.machine.callers.begin_batch(term, calls, now);
             if leader == cx.id() {
-                let response = self.append_commands(term, values, common);
+                let response = self.append_commands(leader, term, values, common);
                 on_batch_response(&mut common.machine.callers, batch, Ok(response));
             } else {
                 common.forwarding.on_started(now);

@@ -147,7 +147,7 @@ impl Member {
         cx: &mut Cx,
     ) -> Result<(), Fault> {
         let ticks = (0..count).map(|_| Envelope { id: cx.random(), time, command: None }.encode()).collect();
-        if self.append_commands(self.replica.term(), ticks, common).count > 0 {
+        if self.append_commands(cx.id(), self.replica.term(), ticks, common).count > 0 {
             self.ticker.last_tick = self.replica.last();
         }
         self.advance(common, cx)

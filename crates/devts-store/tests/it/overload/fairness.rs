@@ -202,18 +202,21 @@ fn overwrites_of_large_values_leave_the_map_open_for_new_keys() {
 #[test]
 #[ignore = "slow"]
 fn imports_of_large_commands_spare_the_other_replicas() {
-    with_hosts(10, async |world, hosts| {
-        let stores = memory::start(world, hosts).await?;
-        hosts.iter().for_each(|host| host.disk().set_speed(Some(10 << 20)));
-        let command = "x".repeat(200_000);
-        let importer = async |index: usize| {
-            let patient = stores[index].within(PATIENT);
-            import(100, async || patient.apply(command.clone()).await).await;
-        };
-        let call = async |_| outcome(stores[2].apply("small".into()).await);
-        assert_is_spared(world, join(importer(0), importer(1)), call).await;
-        Ok(())
-    });
+    // Whether a retry finds free capacity at the leader depends on the timing, which each seed changes.
+    for seed in 10..15 {
+        with_hosts(seed, async |world, hosts| {
+            let stores = memory::start(world, hosts).await?;
+            hosts.iter().for_each(|host| host.disk().set_speed(Some(10 << 20)));
+            let command = "x".repeat(200_000);
+            let importer = async |index: usize| {
+                let patient = stores[index].within(PATIENT);
+                import(100, async || patient.apply(command.clone()).await).await;
+            };
+            let call = async |_| outcome(stores[2].apply("small".into()).await);
+            assert_is_spared(world, join(importer(0), importer(1)), call).await;
+            Ok(())
+        });
+    }
 }
 
 #[test]
