@@ -149,10 +149,22 @@ fn command(rng: &mut Rng) -> (u8, bool) {
     (rng.below(KEYS.into()) as u8, rng.percent(30))
 }
 
+/// Enough random seeds to reach even the rare situations.
+const SEEDS: u64 = 12;
+
+/// Returns whether the environment replaces [`SEEDS`] with a smaller number, or replays a single seed.
+fn runs_fewer_seeds() -> bool {
+    let number = |name| std::env::var(name).ok()?.trim().parse::<u64>().ok();
+    number("DEVTS_SEED").is_some() || number("DEVTS_SIM_RUNS").is_some_and(|count| count < SEEDS)
+}
+
 #[test]
 #[ignore = "slow"]
 fn correct_machine_passes_through_every_kind_of_fault() -> Result {
-    let counts = kit::check(12, |disk| Counters::open(disk, Mistake::None), command, Counters::state)?;
+    let counts = kit::check(SEEDS, |disk| Counters::open(disk, Mistake::None), command, Counters::state)?;
+    if runs_fewer_seeds() {
+        return Ok(());
+    }
     for situation in [
         "command",
         "read",
