@@ -12,7 +12,7 @@ use crate::status::leader::KnownLeader;
 use crate::storage::map::{Namespace, Write, WriteOutcome};
 use crate::support::gate::{Applicant, Gate, Refused, Ticket};
 use crate::support::overload::Excess;
-use crate::waiters::writers::MAX_WRITES;
+use crate::waiters::loads::MAX_WRITES;
 use devts::__private::Waiting;
 use devts::errors::RequestError;
 use devts::toolkit::extension;

@@ -1,5 +1,6 @@
 //! The writes that are waiting to be committed, and their callers.
 
+use super::loads::{Load, Loads};
 use crate::raft::message::{ClientResponse, Refusal};
 use crate::raft::replica::{Applied, Effect};
 use crate::storage::map::{Map, Namespace, Write};
@@ -7,15 +8,8 @@ use crate::storage::record::Position;
 use devts::handlers::Reply;
 use devts::toolkit::FeedSender;
 use devts::{Feed, NodeId};
-use devts_proto::sorted::SortedMap;
 use std::collections::{BTreeMap, VecDeque};
 
-pub(crate) const MAX_WRITES: usize = 1024;
-/// The limit for uncommitted writes in each namespace of the map, and for uncommitted commands. Commands are
-/// limited only by size, because they hold no request open.
-///
-/// Beyond the limit, a node can still have up to its equal share of it, which at most doubles the sum.
-const MAX_WAITING: Load = Load { writes: MAX_WRITES, bytes: 8 << 20 };
 /// The size limits for user entries and leases, including 32 bytes of overhead per entry. Together they must
 /// fit into one snapshot message of 16 MiB.
 ///
@@ -49,60 +43,6 @@ struct Sent {
     task: FeedSender<ClientResponse>,
     /// The write and the only term in which it can be appended, while it is certain not to have been applied.
     unapplied: Option<(Write, u64)>,
-}
-
-/// The number and total size of uncommitted writes or commands.
-#[derive(Clone, Copy, Debug, Default)]
-struct Load {
-    writes: usize,
-    bytes: usize,
-}
-
-impl Load {
-    fn add(&mut self, other: Load) {
-        self.writes += other.writes;
-        self.bytes += other.bytes;
-    }
-
-    fn subtract(&mut self, other: Load) {
-        self.writes -= other.writes;
-        self.bytes -= other.bytes;
-    }
-}
-
-/// The uncommitted commands, or the uncommitted writes in one namespace.
-#[derive(Debug, Default)]
-struct Loads {
-    total: Load,
-    by_sender: SortedMap<NodeId, Load>,
-}
-
-impl Loads {
-    fn add(&mut self, sender: NodeId, load: Load) {
-        self.total.add(load);
-        self.by_sender.entry(sender).or_default().add(load);
-    }
-
-    fn subtract(&mut self, sender: NodeId, load: Load) {
-        self.total.subtract(load);
-        let of_sender = self.by_sender.get_mut(&sender).expect("the load was added");
-        of_sender.subtract(load);
-        if of_sender.writes == 0 {
-            self.by_sender.remove(&sender);
-        }
-    }
-
-    fn of(&self, sender: NodeId) -> Load {
-        self.by_sender.get(&sender).copied().unwrap_or_default()
-    }
-
-    fn has_capacity(&self, write: &Write, sender: NodeId, replicas: impl FnOnce() -> usize) -> bool {
-        let fits = |load: Load, shares: usize| {
-            load.writes < MAX_WAITING.writes / shares
-                && load.bytes + write.len() <= MAX_WAITING.bytes / shares
-        };
-        fits(self.total, 1) || fits(self.of(sender), replicas())
-    }
 }
 
 /// An uncommitted write of this leader, and its caller.
@@ -151,7 +91,7 @@ impl Writers {
     /// Returns the number of uncommitted writes and commands. Forwarded ones are counted on the leader, not
     /// here.
     pub(crate) fn len(&self) -> usize {
-        self.waiting.len() + self.command_loads.total.writes
+        self.waiting.len() + self.command_loads.total().writes
     }
 
     /// Returns the reason to refuse a write, if too many are in flight or the map would be too large.
@@ -165,13 +105,13 @@ impl Writers {
         let namespace = Namespace::of(&write.key);
         let loads = &self.write_loads[namespace as usize];
         let limit = MAX_BYTES[namespace as usize];
-        if !loads.has_capacity(write, sender, replicas) {
+        if !loads.admits_write(sender, write.len(), replicas) {
             return Some(Refusal::Busy);
         }
         let new = write.value.as_ref().map_or(0, |_| write.len());
         let growth = new.saturating_sub(map.len_of(&write.key));
         let would_be = map.bytes_of(namespace) + growth;
-        match would_be + loads.total.bytes {
+        match would_be + loads.total().bytes {
             most if growth == 0 || most <= limit => None,
             _ if would_be > limit => Some(Refusal::Full),
             _ if would_be + self.pending_growth(namespace, map) <= limit => None,
@@ -194,18 +134,18 @@ impl Writers {
 
     /// Returns the size of the uncommitted commands.
     pub(crate) fn command_bytes(&self) -> usize {
-        self.command_loads.total.bytes
+        self.command_loads.total().bytes
     }
 
-    /// Returns how many further bytes of commands may be appended.
-    pub(crate) fn capacity_for_commands(&self) -> usize {
-        MAX_WAITING.bytes.saturating_sub(self.command_loads.total.bytes)
-    }
-
-    /// Returns how many bytes of commands a node may append even without such capacity. Otherwise a busy node
-    /// would take all capacity as soon as it is free, and the retries of a quiet one would rarely find any.
-    pub(crate) fn unused_share(&self, sender: NodeId, replicas: usize) -> usize {
-        (MAX_WAITING.bytes / replicas).saturating_sub(self.command_loads.of(sender).bytes)
+    /// See [`Loads::admits_command`].
+    pub(crate) fn admits_command(
+        &self,
+        sender: NodeId,
+        admitted: usize,
+        len: usize,
+        replicas: impl FnOnce() -> usize,
+    ) -> bool {
+        self.command_loads.admits_command(sender, admitted, len, replicas)
     }
 
     /// Registers a batch of commands that ends at the position `last`.

@@ -119,16 +119,14 @@ impl Member {
         let mut count = 0;
         let mut bytes = 0;
         let space = self.volume.capacity(self.writers.command_bytes() + common.host.backlog_bytes());
-        let capacity = self.writers.capacity_for_commands();
         for payload in payloads {
             // The caller's node checks this too, but may learn of it later.
             if self.volume.is_store_full() && may_add_data(&payload, common) {
                 refused.get_or_insert(Refusal::StorageFull);
             }
             let proposal = Proposal::Command(Command { term, payload });
-            let share = || self.writers.unused_share(sender, self.replica_count());
-            // The last command may exceed the capacity, or small ones could keep a large one out.
-            let fits = bytes < space && (bytes < capacity || bytes + proposal.len() <= share());
+            let replicas = || self.replica_count();
+            let fits = bytes < space && self.writers.admits_command(sender, bytes, proposal.len(), replicas);
             if refused.is_some() || !fits {
                 refused.get_or_insert(Refusal::Busy);
                 break;
