@@ -35,6 +35,7 @@ mod everywhere;
 mod eviction;
 mod execute;
 pub(crate) mod handle;
+mod handle_ttl;
 mod handlers;
 pub(crate) mod map;
 mod name;

@@ -1,19 +1,13 @@
-//! `StoreHandle`: reads, writes and commands from any task.
+//! `StoreHandle`, and its commands and reads. The neighbouring modules add its other methods.
 
-use super::lease_builder::LeaseBuilder;
 use super::node::Store;
-use super::put::Put;
 use crate::client::Client;
 use crate::error::StoreError;
-use crate::lease::LeaseClient;
 use crate::machine::Machine;
 use crate::machine::erased::downcast_state;
 use crate::machine::format::encode_checked;
 use crate::server::context::Handle;
-use crate::storage::map::Versioned;
 use crate::support::hash::hash_bytes;
-use crate::waiters::watchers::Change;
-use bytes::Bytes;
 use devts::{Feed, NodeHandle};
 use std::any::Any;
 use std::time::Duration;
@@ -34,7 +28,7 @@ use std::time::Duration;
 /// | [find the leader](#leadership), or [check the store](#status) | [`leader`](StoreHandle::leader), [`local_status`](StoreHandle::local_status) |
 #[derive(Debug)]
 pub struct StoreHandle<M: Machine = ()> {
-    node: NodeHandle<Store<M>>,
+    pub(super) node: NodeHandle<Store<M>>,
     pub(super) client: Client,
 }
 
@@ -273,234 +267,6 @@ impl<M: Machine> StoreHandle<M> {
     #[must_use]
     pub fn within(&self, timeout: Duration) -> StoreHandle<M> {
         StoreHandle { node: self.node.clone(), client: self.client.clone().within(timeout) }
-    }
-}
-
-/// # The map
-impl<M: Machine> StoreHandle<M> {
-    /// Sets the value of a key. Awaiting the result performs the write and returns the key's new version.
-    ///
-    /// When the write completes, it is committed and durable on a quorum. Use [`Put::if_version`] for a
-    /// compare-and-swap.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # async fn example(store: devts_store::StoreHandle) -> devts::Result {
-    /// let version = store.put("limits/api", "100").await?;
-    ///
-    /// // Fails with `StoreError::Changed` if the key was written in the meantime.
-    /// store.put("limits/api", "200").if_version(version).await?;
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// After [`StoreError::Unknown`] or [`StoreError::Stopped`], the write may have been applied, or may
-    /// still be applied later. After any other error it was not applied:
-    ///
-    /// - [`StoreError::Changed`] if the condition of [`Put::if_version`] does not hold.
-    /// - [`StoreError::NoMajority`] if there was no leader with a quorum before the timeout.
-    /// - [`StoreError::Busy`] if the store gets more writes than it can commit.
-    /// - [`StoreError::Full`] or [`StoreError::StorageFull`] if the map or the leader's disk is full.
-    /// - [`StoreError::Invalid`] if the key exceeds 1 KiB or starts with a NUL character, or the value
-    ///   exceeds 1 MiB.
-    /// - [`StoreError::InTurn`] if this is awaited in one of the node's own turns.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future stops its retries, but does not revoke a write that has already been sent to the
-    /// leader. Treat a cancelled write like [`StoreError::Unknown`]: it is applied at most once, possibly
-    /// after the future was dropped. To retry it safely, use [`Put::if_version`].
-    pub fn put(&self, key: impl Into<String>, value: impl AsRef<[u8]>) -> Put<M> {
-        Put::new(self.client.clone(), key.into(), Some(Bytes::copy_from_slice(value.as_ref())))
-    }
-
-    /// Deletes a key. Awaiting the result performs the write and returns its version.
-    ///
-    /// # Errors
-    ///
-    /// The same as [`StoreHandle::put`].
-    ///
-    /// # Cancel safety
-    ///
-    /// The same as [`StoreHandle::put`].
-    pub fn delete(&self, key: impl Into<String>) -> Put<M> {
-        Put::new(self.client.clone(), key.into(), None)
-    }
-
-    /// Returns the value and the version of a key.
-    ///
-    /// The read is linearizable: it reflects every write that completed, on any node, before this call
-    /// started.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # async fn example(store: devts_store::StoreHandle) -> devts::Result {
-    /// if let Some(limit) = store.get("limits/api").await? {
-    ///     println!("{:?} at version {}", limit.value, limit.version);
-    /// }
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// - [`StoreError::NoMajority`] if no leader had a quorum, or this node did not catch up, before the
-    ///   timeout.
-    /// - [`StoreError::Busy`] if this node gets more reads than it can run, or its machine is far behind.
-    /// - [`StoreError::StorageFull`] if this node cannot catch up because its disk is full.
-    /// - [`StoreError::Stopped`] if the node is stopping.
-    /// - [`StoreError::InTurn`] if this is awaited in one of the node's own turns.
-    ///
-    /// # Cancel safety
-    ///
-    /// This method is cancel safe. It has no side effects.
-    pub async fn get(&self, key: &str) -> Result<Option<Versioned>, StoreError> {
-        self.client.get(key).await
-    }
-
-    /// Returns all entries whose key starts with `prefix`, sorted by key. The read is linearizable.
-    ///
-    /// # Errors
-    ///
-    /// The same as [`StoreHandle::get`].
-    ///
-    /// # Cancel safety
-    ///
-    /// This method is cancel safe. It has no side effects.
-    pub async fn scan(&self, prefix: &str) -> Result<Vec<(String, Versioned)>, StoreError> {
-        self.client.scan(prefix).await
-    }
-
-    /// Returns the current entries under `prefix`, and a stream of all later changes to keys with that
-    /// prefix. A follower of an idle store learns of a change with the next heartbeat, within 200 ms.
-    ///
-    /// A watcher that falls behind by more than 1 MiB gets [`FeedItem::Lagged`](devts::FeedItem::Lagged) in
-    /// place of the oldest changes. If the node catches up from a snapshot, the number of missed changes is
-    /// unknown. The stream then yields `Lagged(1)`, followed by the latest value of each key that changed.
-    /// The same happens after a restore or a recovery, where a value can go back.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # async fn example(store: devts_store::StoreHandle) -> devts::Result {
-    /// use devts::FeedItem;
-    ///
-    /// loop {
-    ///     let (limits, mut changes) = store.watch("limits/").await?;
-    ///     println!("{} limits are set", limits.len());
-    ///     // After `Lagged`, start over with the current entries.
-    ///     while let Some(FeedItem::Item(change)) = changes.next().await {
-    ///         println!("{} is now {:?}", change.key, change.value);
-    ///     }
-    /// }
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// The same as [`StoreHandle::get`].
-    ///
-    /// # Cancel safety
-    ///
-    /// This method is cancel safe. Dropping the future or the stream unsubscribes.
-    pub async fn watch(&self, prefix: &str) -> Result<(Vec<(String, Versioned)>, Feed<Change>), StoreError> {
-        self.client.watch(prefix).await
-    }
-}
-
-/// # Leases and schedules
-impl<M: Machine> StoreHandle<M> {
-    /// Returns a builder for the lease with this name. At most one node holds a lease at a time.
-    ///
-    /// The node does not compete for the lease until work is started with [`LeaseBuilder::spawn`], or through
-    /// [`LeaseBuilder::schedule`].
-    pub fn lease(&self, name: &str) -> LeaseBuilder<M> {
-        LeaseBuilder::new(LeaseClient::new(self.client.clone(), name))
-    }
-}
-
-/// # The store and this node
-impl<M: Machine> StoreHandle<M> {
-    /// Returns the underlying node handle, which can list the members and stop the node.
-    pub fn node(&self) -> &NodeHandle<Store<M>> {
-        &self.node
-    }
-
-    /// Returns the time of the store: the [`At::time`](crate::At::time) that a command would get if
-    /// this node issued it now.
-    ///
-    /// Compare deadlines in a state machine with this time, because the wall clock of this node may be wrong.
-    /// The call contacts no other node.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use devts_store::StoreHandle;
-    /// # async fn example(store: StoreHandle, due: std::time::Duration) -> devts::Result {
-    /// let remaining = due.saturating_sub(store.time().await?);
-    /// store.node().sleep(remaining).await;
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError::Stopped`] and [`StoreError::InTurn`], as for [`StoreHandle::get`].
-    ///
-    /// # Cancel safety
-    ///
-    /// This method is cancel safe. It has no side effects.
-    pub async fn time(&self) -> Result<Duration, StoreError> {
-        self.client.time().await
-    }
-
-    /// Returns a number that identifies the store and its history. It is never 0.
-    ///
-    /// It is the same on all nodes, also after they have been replaced one by one. It changes when the store
-    /// is restored, recovered or created again, so [log indexes](crate::At::index) belong to one
-    /// history only if their ids are equal. The call contacts no other node.
-    ///
-    /// # Errors
-    ///
-    /// The same as [`StoreHandle::read_local`].
-    ///
-    /// # Cancel safety
-    ///
-    /// This method is cancel safe. It has no side effects.
-    pub async fn id(&self) -> Result<u64, StoreError> {
-        self.client.store_id().await
-    }
-
-    /// Returns a number that identifies this node's replica, as in [`Leader::disk`](crate::Leader::disk) and
-    /// [`Voter::disk`](crate::Voter::disk).
-    ///
-    /// Unlike the node id, it survives restarts, because it belongs to the store's directory. It changes when
-    /// that directory is lost, and when the store is restored or recovered. The call contacts no other node.
-    ///
-    /// # Errors
-    ///
-    /// The same as [`StoreHandle::read_local`].
-    ///
-    /// # Cancel safety
-    ///
-    /// This method is cancel safe. It has no side effects.
-    pub async fn disk_id(&self) -> Result<u64, StoreError> {
-        self.client.disk_id().await
-    }
-
-    /// Lets this node create an empty store although it has joined with
-    /// [`bootstrap(false)`](devts::Builder::bootstrap). This has no effect on a store that exists.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError::Stopped`] and [`StoreError::InTurn`], as for [`StoreHandle::get`].
-    ///
-    /// # Cancel safety
-    ///
-    /// A cancelled call may or may not take effect.
-    pub async fn allow_bootstrap(&self) -> Result<(), StoreError> {
-        Ok(self.node.with(|store, _| store.server().allow_bootstrap()).await?)
     }
 }
 

@@ -1,5 +1,6 @@
 //! `LeaseBuilder`: configures a lease, and starts competing for it.
 
+use super::handle::StoreHandle;
 use super::lease::Lease;
 use super::schedule::Schedule;
 use crate::cron::schedule::ScheduleError;
@@ -10,7 +11,18 @@ use devts::operations::Task;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-/// Configures a lease. Created by [`StoreHandle::lease`](crate::StoreHandle::lease).
+/// # Leases and schedules
+impl<M: Machine> StoreHandle<M> {
+    /// Returns a builder for the lease with this name. At most one node holds a lease at a time.
+    ///
+    /// The node does not compete for the lease until work is started with [`LeaseBuilder::spawn`], or through
+    /// [`LeaseBuilder::schedule`].
+    pub fn lease(&self, name: &str) -> LeaseBuilder<M> {
+        LeaseBuilder::new(LeaseClient::new(self.client.clone(), name))
+    }
+}
+
+/// Configures a lease. Created by [`StoreHandle::lease`].
 ///
 /// Call [`spawn`](LeaseBuilder::spawn) to run continuous work under the lease, or
 /// [`schedule`](LeaseBuilder::schedule) to run a cron job.

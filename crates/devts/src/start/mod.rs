@@ -15,6 +15,7 @@ mod identity;
 pub(crate) mod inherited;
 mod joining;
 mod launch;
+mod network_options;
 pub(crate) mod options;
 mod recovery;
 pub(crate) mod seeds;
