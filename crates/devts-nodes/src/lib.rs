@@ -91,7 +91,7 @@
 //! The [`store`] module describes leases, schedules and state machines. Nodes that hold no replica can use
 //! either map through [`RemoteKv`] and [`store::RemoteStore`].
 //!
-//! # The items by task
+//! # Where to start
 //!
 //! | To | Start with | Related types |
 //! |---|---|---|

@@ -54,7 +54,7 @@
 //! long as a quorum of its voters can reach each other. Calls are retried through leader elections until they
 //! [time out](StoreHandle::within), and [`StoreError`] says whether a failed write may have been applied.
 //!
-//! # The items by task
+//! # Where to start
 //!
 //! | To | Start with | Related types |
 //! |---|---|---|

@@ -96,7 +96,7 @@ pub enum Output {
     Forgotten { origin: Life },
     /// A call from a peer, in the order sent. After handling it, call `consumed` with `from` and `cost`.
     Call { from: Life, call: Call, cost: usize },
-    /// A peer has less interest in a request that this node has not answered. Not part of the public API.
+    /// A peer has cancelled an unanswered request, or no longer waits for it. Not part of the public API.
     #[doc(hidden)]
     Interest { from: Life, request: RequestId, interest: Interest },
     /// The result of a request to `from`. Each accepted request has exactly one.

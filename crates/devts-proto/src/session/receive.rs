@@ -26,7 +26,7 @@ use core::fmt;
 pub enum Incoming {
     /// The next call. Pass `cost` to [`Session::consumed`] after handling it.
     Call { call: Call, cost: usize },
-    /// The peer has less interest in an unanswered request.
+    /// The peer has cancelled an unanswered request, or no longer waits for it.
     Interest { request: RequestId, interest: Interest },
     /// The reply to a request.
     Reply {

@@ -126,7 +126,8 @@ impl ReceivedRequests {
         self.lower_interest(id, Interest::Cancelled).then_some(id)
     }
 
-    /// Records that the peer has less interest in a request. Returns `false` if that changes nothing.
+    /// Records that the peer has cancelled a request, or no longer waits for it. Returns `false` if that
+    /// changes nothing.
     pub(super) fn lower_interest(&mut self, id: RequestId, interest: Interest) -> bool {
         let Some(request) = self.open.get_mut(&id).filter(|request| interest < request.interest) else {
             return false;
