@@ -28,8 +28,8 @@ pub(crate) struct Backup {
     /// Read each store from its most recent running replica. This needs no quorum, but may miss writes
     #[arg(long)]
     stale: bool,
-    /// Exit with 7 if the file may be missing data: a state is INCOMPLETE, or a kind is left out because its
-    /// nodes do not respond or have all been stopped. The file is written anyway
+    /// Exit with 7 if the file may be missing data: a state is INCOMPLETE, a second store has data, or a kind
+    /// is left out because its nodes do not respond or have all been stopped. The file is written anyway
     #[arg(long)]
     strict: bool,
 }

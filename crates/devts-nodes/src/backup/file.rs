@@ -119,8 +119,8 @@ impl Backup {
         self.archive.omitted.iter().cloned().map(|(kind, reason)| Omitted { kind, reason }).collect()
     }
 
-    /// Returns the omitted kinds that were selected and may have data, for `devts backup --strict`. A file
-    /// has the reasons only as text, so this is empty unless the backup has just been taken.
+    /// Returns the selected kinds that may have more data than the backup, for `devts backup --strict`. A
+    /// file does not record them, so this is empty unless the backup has just been taken.
     #[doc(hidden)]
     pub fn kinds_with_missing_data(&self) -> &[String] {
         &self.missing

@@ -120,6 +120,7 @@ mod replicas;
 mod restore;
 mod restore_map;
 mod restore_state;
+mod source;
 mod survey;
 mod take;
 mod take_state;

@@ -6,6 +6,10 @@ use devts::Member;
 use devts::errors::RequestError;
 use devts_store::internal::{Survey, SurveyRequest};
 use futures_util::future::join_all;
+use std::time::Duration;
+
+/// How long [`Backups::survey_responsive`] waits for a node.
+const PROMPT: Duration = Duration::from_secs(2);
 
 /// A node of a store, and what it has reported.
 #[derive(Clone, Debug)]
@@ -18,18 +22,28 @@ impl Backups {
     /// Surveys every running node of a store.
     pub(super) async fn survey(&self, kind: &str) -> Result<Vec<SurveyedNode>, BackupError> {
         let mut nodes = Vec::new();
-        let members = self.members(kind);
-        let query = |member: &Member| self.cluster.request(member.id, SurveyRequest {}).timeout(self.timeout);
-        let responses = join_all(members.iter().map(query)).await;
-        for (member, response) in members.into_iter().zip(responses) {
+        for response in self.query_nodes(kind, self.timeout).await {
             match response {
-                Ok(survey) => nodes.push(SurveyedNode { member, survey }),
+                Ok(node) => nodes.push(node),
                 // A node that was lost a moment ago is still in the view.
                 Err(RequestError::PeerDown { .. } | RequestError::NotMember { .. }) => {}
                 Err(error) => return Err(BackupError::request(kind)(error)),
             }
         }
         Ok(nodes)
+    }
+
+    /// Surveys the nodes of a store that respond promptly, for an operation that a hung node must not stop.
+    pub(super) async fn survey_responsive(&self, kind: &str) -> Vec<SurveyedNode> {
+        self.query_nodes(kind, self.timeout.min(PROMPT)).await.into_iter().flatten().collect()
+    }
+
+    async fn query_nodes(&self, kind: &str, timeout: Duration) -> Vec<Result<SurveyedNode, RequestError>> {
+        let query = |member: Member| async move {
+            let survey = self.cluster.request(member.id, SurveyRequest {}).timeout(timeout).await?;
+            Ok(SurveyedNode { member, survey })
+        };
+        join_all(self.members(kind).into_iter().map(query)).await
     }
 
     /// Surveys a store once enough nodes are running for a first start, and all have their disks open.

@@ -4,7 +4,6 @@ use super::client::{Backups, is_map_or_store};
 use super::error::BackupError;
 use super::file::Backup;
 use super::progress::Progress;
-use super::survey::newest;
 use crate::hub::node::Hub;
 use crate::kv::backup::{Export, SavedEntry};
 use devts::__private::ErasedFuture;
@@ -47,7 +46,8 @@ impl Backups {
     ///
     /// The kinds are read one after the other, and a `Kv` in pages, while the cluster keeps serving.
     /// [`Backup::omitted`] names the node kinds that are left out. That includes your own nodes if none of
-    /// them responds, which is also logged.
+    /// them responds, which is also logged. If the cluster has two stores of one kind, this backs up only one
+    /// of them, and logs a warning if the other one has data.
     ///
     /// # Errors
     ///
@@ -124,9 +124,12 @@ impl Backups {
             }
             let mut writer = self.with_file(move || ArchiveWriter::new(file)).await?;
             for kind in included {
-                writer = match Section::is_map_kind(&kind) {
-                    true => self.add_map(writer, kind).await?,
-                    false => self.add_store(writer, kind, is_stale).await?,
+                writer = if Section::is_map_kind(&kind) {
+                    self.add_map(writer, kind).await?
+                } else {
+                    let source = self.choose_source(&kind, is_stale).await?;
+                    missing.extend(source.omits_other_store.then(|| kind.clone()));
+                    self.add_store(writer, kind, source.node, is_stale).await?
                 };
             }
             for (kind, saved) in states {
@@ -192,38 +195,13 @@ impl Backups {
         kinds
     }
 
-    /// Returns the node with the most recent data. If the cluster has two stores of this kind, it considers
-    /// only the store of the preferred instance, so that an operator can back up a superseded store.
-    async fn newest_replica(&self, kind: &str) -> Result<NodeId, BackupError> {
-        let mut nodes = self.survey(kind).await?;
-        let with_data = || nodes.iter().filter(|node| node.survey.has_data);
-        let has_two_stores =
-            with_data().zip(with_data().skip(1)).any(|(a, b)| a.survey.founders != b.survey.founders);
-        let preferred = with_data().find(|node| node.member.address == self.preferred);
-        if let Some(founders) = preferred.filter(|_| has_two_stores).map(|node| node.survey.founders.clone())
-        {
-            nodes.retain(|node| node.survey.founders == founders);
-        }
-        let source = &newest(kind, &nodes)?.member;
-        if has_two_stores {
-            self.warn(&format!(
-                "`{kind}` has more than one store, and the backup has only that of the instance at {}",
-                source.address
-            ));
-        }
-        Ok(source.id)
-    }
-
     async fn add_store(
         &self,
         mut writer: ArchiveWriter,
         kind: String,
+        node: NodeId,
         is_stale: bool,
     ) -> Result<ArchiveWriter, BackupError> {
-        let node = match is_stale {
-            true => self.newest_replica(&kind).await?,
-            false => self.ready_replica(&kind).await?,
-        };
         let mut progress = Progress::start(self, format!("downloading {kind}"));
         let mut download = self.download(node, is_stale);
         let mut received = download.next_piece().await;

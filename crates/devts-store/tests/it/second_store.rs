@@ -7,7 +7,7 @@ use crate::mixed_versions::{Order, Stock};
 use crate::placement::{NEVER, own_status, start_with};
 use devts::Result;
 use devts::rt::Runtime;
-use devts::sim::{self, Fault, Shared};
+use devts::sim::{self, Fault, Shared, World};
 use devts_nodes::backup::Backups;
 use devts_store::{Store, StoreError, StoreHandle};
 
@@ -62,6 +62,7 @@ fn stale_backup_of_a_superseded_instance_has_the_superseded_store() {
         let backups = Backups::new(second.node()).on_progress(move |line| printed.with(|all| *all += line));
         let backup = backups.take_stale().await?;
         assert!(lines.get().contains("more than one store"));
+        assert_eq!(backup.kinds_with_missing_data(), ["raft-store"]);
         let elsewhere = start(&hosts[2], &[]).await?;
         Backups::new(elsewhere.node()).replace(&backup).await?;
         assert_eq!(elsewhere.get("key").await?.unwrap().value, "second");
@@ -117,20 +118,46 @@ fn superseded_store_does_not_overtake_an_idle_one_by_restarting() {
     });
 }
 
+/// Returns a sole voter that has lost its volume and founded an empty store, and the non-voter that still
+/// has the first store.
+async fn found_beside_predecessor(
+    world: &World,
+    hosts: &[sim::Machine],
+) -> Result<(StoreHandle<Stock>, StoreHandle<Stock>)> {
+    start_with::<Stock>(&hosts[0], "", 1, "store").await?;
+    let replica = start_with::<Stock>(&hosts[1], NEVER, 1, "store").await?;
+    replica.apply(Order::Tea(5)).await?;
+    world.apply(&Fault::power_off(hosts[0].id()))?;
+    world.apply(&Fault::partition(hosts[0].id(), hosts[1].id()))?;
+    world.sleep(60 * SECOND).await;
+    let voter = start_with::<Stock>(&hosts[0].start(), "", 1, "empty").await?;
+    world.sleep(5 * SECOND).await;
+    world.apply(&Fault::Heal)?;
+    world.sleep(100 * SECOND).await;
+    Ok((voter, replica))
+}
+
+#[test]
+fn backup_of_an_empty_store_reports_the_data_of_its_predecessor_as_missing() {
+    with_hosts(4, async |world, hosts| {
+        let (voter, replica) = found_beside_predecessor(world, hosts).await?;
+        let lines = Shared::<String>::default();
+        let printed = lines.clone();
+        let backups = Backups::new(voter.node()).on_progress(move |line| printed.with(|all| *all += line));
+        assert_eq!(backups.take().await?.kinds_with_missing_data(), [voter.node().kind()]);
+        assert!(lines.get().contains("more than one store"), "{}", lines.get());
+
+        let of_predecessor = Backups::new(replica.node()).take_stale().await?;
+        assert!(of_predecessor.kinds_with_missing_data().is_empty(), "the other store has no data");
+        Ok(())
+    });
+}
+
 #[test]
 fn store_that_was_founded_after_the_loss_of_a_volume_reports_the_replica_of_its_predecessor() {
     with_hosts(4, async |world, hosts| {
         logs::capture();
-        start_with::<Stock>(&hosts[0], "", 1, "store").await?;
-        let replica = start_with::<Stock>(&hosts[1], NEVER, 1, "store").await?;
-        replica.apply(Order::Tea(5)).await?;
-        world.apply(&Fault::power_off(hosts[0].id()))?;
-        world.apply(&Fault::partition(hosts[0].id(), hosts[1].id()))?;
-        world.sleep(60 * SECOND).await;
-        let voter = start_with::<Stock>(&hosts[0].start(), "", 1, "empty").await?;
-        world.sleep(5 * SECOND).await;
-        world.apply(&Fault::Heal)?;
-        world.sleep(100 * SECOND).await;
+        let (voter, replica) = found_beside_predecessor(world, hosts).await?;
         assert_eq!(voter.apply(Order::Tea(1)).await?, 1, "a stray instance must not stop the store");
 
         let problem = own_status(&voter).await.availability.unwrap().problem.unwrap_or_default();
