@@ -85,7 +85,7 @@
 //!   `--via KIND` this is an error.
 //!
 //! With `--strict`, the command keeps the file, and exits with the code 7 after either warning. It also does
-//! so if it omits a kind whose nodes have all stopped.
+//! so if it omits a kind whose nodes have all stopped, or the data of a second store.
 //!
 //! # Restoring your own nodes
 //!

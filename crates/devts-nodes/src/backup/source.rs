@@ -8,27 +8,20 @@ use devts::NodeId;
 /// The replica that a store is downloaded from.
 pub(super) struct Source {
     pub(super) node: NodeId,
-    /// Whether another store of the same kind has data, which the backup does not include.
-    pub(super) omits_other_store: bool,
+    /// A warning, if another store of the same kind has data, which the backup does not include.
+    pub(super) other_store: Option<String>,
 }
 
 impl Backups {
     pub(super) async fn choose_source(&self, kind: &str, is_stale: bool) -> Result<Source, BackupError> {
-        let (node, surveyed) = if is_stale {
-            let surveyed = self.survey(kind).await?;
-            (self.newest_replica(kind, surveyed.clone())?, surveyed)
+        let (node, nodes) = if is_stale {
+            let nodes = self.survey(kind).await?;
+            (self.newest_replica(kind, nodes.clone())?, nodes)
         } else {
-            (self.ready_replica(kind).await?, self.survey_responsive(kind).await)
+            let node = self.ready_replica(kind).await?;
+            (node, self.survey_responsive(kind, node).await)
         };
-        let source = surveyed.iter().find(|surveyed| surveyed.member.id == node);
-        let beside_other = source.filter(|source| has_other_store_data(source, &surveyed));
-        if let Some(source) = beside_other {
-            self.warn(&format!(
-                "`{kind}` has more than one store, and the backup has only that of the instance at {}",
-                source.member.address
-            ));
-        }
-        Ok(Source { node, omits_other_store: beside_other.is_some() })
+        Ok(Source { node, other_store: describe_other_store(kind, node, &nodes) })
     }
 
     /// Returns the node with the most recent data. If the cluster has two stores of this kind, it considers
@@ -36,16 +29,30 @@ impl Backups {
     fn newest_replica(&self, kind: &str, mut nodes: Vec<SurveyedNode>) -> Result<NodeId, BackupError> {
         let preferred =
             nodes.iter().find(|node| node.survey.has_data && node.member.address == self.preferred);
-        if let Some(preferred) = preferred.filter(|node| has_other_store_data(node, &nodes)).cloned() {
+        if let Some(preferred) = preferred.filter(|node| data_of_other_store(node, &nodes).is_some()).cloned()
+        {
             nodes.retain(|node| node.survey.founders == preferred.survey.founders);
         }
         Ok(newest(kind, &nodes)?.member.id)
     }
 }
 
-/// Returns whether `node` belongs to a store, and one of `nodes` has data of a different one.
-fn has_other_store_data(node: &SurveyedNode, nodes: &[SurveyedNode]) -> bool {
-    let founders = &node.survey.founders;
-    !founders.is_empty()
-        && nodes.iter().any(|other| other.survey.has_data && other.survey.founders != *founders)
+fn describe_other_store(kind: &str, source: NodeId, nodes: &[SurveyedNode]) -> Option<String> {
+    let source = nodes.iter().find(|node| node.member.id == source)?;
+    // A source without a store of its own may have the data of any store.
+    let reference = match source.survey.founders.is_empty() {
+        true => nodes.iter().find(|node| node.survey.has_data)?,
+        false => source,
+    };
+    let other = data_of_other_store(reference, nodes)?;
+    Some(format!(
+        "`{kind}` has more than one store, and the backup has only that of the instance at {}. The instance at \
+         {} has another one: back that up with `--stale`, or reset it if it is obsolete",
+        source.member.address, other.member.address
+    ))
+}
+
+/// Returns one of `nodes` that has data, and belongs to a different store than `node`.
+fn data_of_other_store<'a>(node: &SurveyedNode, nodes: &'a [SurveyedNode]) -> Option<&'a SurveyedNode> {
+    nodes.iter().find(|other| other.survey.has_data && other.survey.founders != node.survey.founders)
 }

@@ -2,14 +2,14 @@
 
 use super::client::{Backups, POLL};
 use super::error::BackupError;
-use devts::Member;
 use devts::errors::RequestError;
+use devts::{Member, NodeId};
 use devts_store::internal::{Survey, SurveyRequest};
 use futures_util::future::join_all;
 use std::time::Duration;
 
 /// How long [`Backups::survey_responsive`] waits for a node.
-const PROMPT: Duration = Duration::from_secs(2);
+const RESPONSIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A node of a store, and what it has reported.
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ impl Backups {
     /// Surveys every running node of a store.
     pub(super) async fn survey(&self, kind: &str) -> Result<Vec<SurveyedNode>, BackupError> {
         let mut nodes = Vec::new();
-        for response in self.query_nodes(kind, self.timeout).await {
+        for response in self.query_nodes(kind, |_| self.timeout).await {
             match response {
                 Ok(node) => nodes.push(node),
                 // A node that was lost a moment ago is still in the view.
@@ -33,15 +33,21 @@ impl Backups {
         Ok(nodes)
     }
 
-    /// Surveys the nodes of a store that respond promptly, for an operation that a hung node must not stop.
-    pub(super) async fn survey_responsive(&self, kind: &str) -> Vec<SurveyedNode> {
-        self.query_nodes(kind, self.timeout.min(PROMPT)).await.into_iter().flatten().collect()
+    /// Surveys the node `needed`, and those other nodes of its store that respond promptly. It is for an
+    /// operation that the others must not be able to stop.
+    pub(super) async fn survey_responsive(&self, kind: &str, needed: NodeId) -> Vec<SurveyedNode> {
+        let timeout = |node| if node == needed { self.timeout } else { self.timeout.min(RESPONSIVE_TIMEOUT) };
+        self.query_nodes(kind, timeout).await.into_iter().flatten().collect()
     }
 
-    async fn query_nodes(&self, kind: &str, timeout: Duration) -> Vec<Result<SurveyedNode, RequestError>> {
-        let query = |member: Member| async move {
-            let survey = self.cluster.request(member.id, SurveyRequest {}).timeout(timeout).await?;
-            Ok(SurveyedNode { member, survey })
+    async fn query_nodes(
+        &self,
+        kind: &str,
+        timeout: impl Fn(NodeId) -> Duration,
+    ) -> Vec<Result<SurveyedNode, RequestError>> {
+        let query = |member: Member| {
+            let request = self.cluster.request(member.id, SurveyRequest {}).timeout(timeout(member.id));
+            async move { Ok(SurveyedNode { survey: request.await?, member }) }
         };
         join_all(self.members(kind).into_iter().map(query)).await
     }

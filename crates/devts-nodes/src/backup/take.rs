@@ -47,7 +47,7 @@ impl Backups {
     /// The kinds are read one after the other, and a `Kv` in pages, while the cluster keeps serving.
     /// [`Backup::omitted`] names the node kinds that are left out. That includes your own nodes if none of
     /// them responds, which is also logged. If the cluster has two stores of one kind, this backs up only one
-    /// of them, and logs a warning if the other one has data.
+    /// of them. It logs a warning if a node of the other one has data, and says so within 2 s.
     ///
     /// # Errors
     ///
@@ -59,8 +59,8 @@ impl Backups {
     /// Takes a backup without needing a quorum, from the most recent replica of each store that is running.
     ///
     /// Writes that this replica has not received are missing. [`Part::index`](super::Part::index) says how
-    /// far it has got. If the cluster has two stores of one kind, this logs a warning and backs up the store
-    /// of the [preferred](Backups::prefer) instance, even if that store is superseded.
+    /// far it has got. If two stores of one kind have data, this logs a warning and backs up the store of
+    /// the [preferred](Backups::prefer) instance, even if that store is superseded.
     ///
     /// # Errors
     ///
@@ -128,8 +128,12 @@ impl Backups {
                     self.add_map(writer, kind).await?
                 } else {
                     let source = self.choose_source(&kind, is_stale).await?;
-                    missing.extend(source.omits_other_store.then(|| kind.clone()));
-                    self.add_store(writer, kind, source.node, is_stale).await?
+                    let writer = self.add_store(writer, kind.clone(), source.node, is_stale).await?;
+                    if let Some(warning) = source.other_store {
+                        self.warn(&warning);
+                        missing.push(kind);
+                    }
+                    writer
                 };
             }
             for (kind, saved) in states {

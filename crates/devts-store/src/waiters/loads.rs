@@ -70,8 +70,10 @@ impl Loads {
         fits(self.total.unused(1)) || fits(self.unused_share(sender, replicas()))
     }
 
-    /// Returns whether a command of `len` bytes fits, after `admitted` bytes of its batch that have not been
-    /// added yet. Commands are limited only by size, because they hold no request open.
+    /// Returns whether a command of `len` bytes fits. `admitted` is the size of the earlier commands of its
+    /// batch, which have not been added yet.
+    ///
+    /// Commands are limited only by size, because they hold no request open.
     pub(super) fn admits_command(
         &self,
         sender: NodeId,

@@ -155,7 +155,8 @@ const SEEDS: u64 = 12;
 /// Returns whether the environment replaces [`SEEDS`] with a smaller number, or replays a single seed.
 fn runs_fewer_seeds() -> bool {
     let number = |name| std::env::var(name).ok()?.trim().parse::<u64>().ok();
-    number("DEVTS_SEED").is_some() || number("DEVTS_SIM_RUNS").is_some_and(|count| count < SEEDS)
+    let count = number("DEVTS_SIM_RUNS").or_else(|| number("DEVTS_SEEDS"));
+    number("DEVTS_SEED").is_some() || count.is_some_and(|count| count < SEEDS)
 }
 
 #[test]

@@ -145,7 +145,8 @@ fn backup_of_an_empty_store_reports_the_data_of_its_predecessor_as_missing() {
         let printed = lines.clone();
         let backups = Backups::new(voter.node()).on_progress(move |line| printed.with(|all| *all += line));
         assert_eq!(backups.take().await?.kinds_with_missing_data(), [voter.node().kind()]);
-        assert!(lines.get().contains("more than one store"), "{}", lines.get());
+        let other = format!("The instance at {} has another one", replica.node().address());
+        assert!(lines.get().contains(&other), "{}", lines.get());
 
         let of_predecessor = Backups::new(replica.node()).take_stale().await?;
         assert!(of_predecessor.kinds_with_missing_data().is_empty(), "the other store has no data");
