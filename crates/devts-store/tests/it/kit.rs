@@ -153,6 +153,7 @@ fn command(rng: &mut Rng) -> (u8, bool) {
 const SEEDS: u64 = 12;
 
 /// Returns whether the environment replaces [`SEEDS`] with a smaller number, or replays a single seed.
+#[expect(clippy::disallowed_methods, reason = "the variables configure a test, not a node")]
 fn runs_fewer_seeds() -> bool {
     let number = |name| std::env::var(name).ok()?.trim().parse::<u64>().ok();
     let count = number("DEVTS_SIM_RUNS").or_else(|| number("DEVTS_SEEDS"));
