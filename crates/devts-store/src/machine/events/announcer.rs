@@ -48,6 +48,11 @@ impl Announcer {
         (!self.feeds.is_empty()).then(|| Collector::for_subscribers(self.feeds.clone()))
     }
 
+    /// Returns whether the subscribers follow the present store yet. Until then, events are discarded.
+    pub(crate) fn has_history(&self) -> bool {
+        self.announced.is_some()
+    }
+
     /// Returns whether the next events are those of the commands after `index`.
     pub(crate) fn continues_after(&self, index: u64) -> bool {
         self.announced == Some(index)

@@ -93,7 +93,7 @@ impl Worker {
         }
         let applied = self.files.applied;
         self.backlog.remove_until(applied.index);
-        if self.is_verified {
+        if self.is_verified && !self.is_replaying_backup(replica, &machine.announcer) {
             machine.announcer.catch_up_to(applied.index); // before any barrier that includes a snapshot
         }
         self.wake_waiters(member);

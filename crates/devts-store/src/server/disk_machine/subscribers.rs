@@ -6,8 +6,10 @@
 
 use super::Worker;
 use crate::machine::events::announcer::Announcer;
+use crate::raft::replica::Replica;
 use crate::server::Server;
 use crate::server::context::Cx;
+use crate::storage::gaps;
 use devts::Cluster;
 use futures_channel::oneshot::Sender;
 use std::collections::VecDeque;
@@ -57,6 +59,13 @@ impl fmt::Debug for Starts {
 }
 
 impl Worker {
+    /// Returns whether the machine has yet to apply commands that a backup had beside its files. Subscribers
+    /// may have got their events before the restore, so the gap is reported after them.
+    pub(super) fn is_replaying_backup(&self, replica: &Replica, announcer: &Announcer) -> bool {
+        let precedes_restore = |index| gaps::of(replica.map()).any(|gap| index < gap.start);
+        !announcer.has_history() && self.backlog.first().is_some_and(|next| precedes_restore(next.index))
+    }
+
     /// A barrier has preceded each start, but a restore or a snapshot may have replaced the files since then.
     pub(super) fn should_start_subscribers(&self, announcer: &Announcer) -> bool {
         let is_their_turn = !self.starts.is_batch_next || self.backlog.first().is_none();

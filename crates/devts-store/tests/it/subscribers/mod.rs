@@ -37,6 +37,7 @@ with_both_kinds!(
     #[ignore = "slow"]
     snapshot_is_reported_as_a_lag,
     restore_is_reported_as_a_lag,
+    restore_does_not_announce_the_commands_of_the_backup_again,
     subscriber_that_never_reads_keeps_a_bounded_buffer_and_lags,
     stalled_subscribers_share_one_bound_and_spare_a_quick_one,
     panics_of_a_subscriber_or_an_event_stop_no_node,
@@ -138,6 +139,33 @@ async fn restore_is_reported_as_a_lag<K: Kind>(_: &World, hosts: &[sim::Machine]
     nodes[0].store.apply(Append::to(&[""])).await?;
     let feeds = join_all(nodes.iter().map(|node| node.subscribe(""))).await;
     backups.replace(&backup).await?;
+    for (node, feed) in nodes.iter().zip(feeds) {
+        assert_eq!(node.subscribe("").await?.0, kept);
+        assert_eq!(queued(&mut feed?.1), [None]);
+    }
+    Ok(())
+}
+
+/// The backup of a disk machine has its files, and the commands that they did not include yet.
+async fn restore_does_not_announce_the_commands_of_the_backup_again<K: Kind>(
+    world: &World,
+    hosts: &[sim::Machine],
+) -> Result {
+    let nodes = Instance::<K>::start_three(hosts).await?;
+    let backups = Backups::new(nodes[0].store.node());
+    nodes[0].store.apply(Append::to(&[""])).await?;
+    nodes.iter().for_each(|node| node.files.is_full.set(true));
+    let back_up = async {
+        world.sleep(SECOND).await;
+        let backup = backups.take_stale().await;
+        nodes.iter().for_each(|node| node.files.is_full.set(false));
+        backup
+    };
+    let (kept, backup) = join(nodes[0].store.apply(Append::to(&[""])), back_up).await;
+    let kept = kept?;
+
+    let feeds = join_all(nodes.iter().map(|node| node.subscribe(""))).await;
+    backups.replace(&backup?).await?;
     for (node, feed) in nodes.iter().zip(feeds) {
         assert_eq!(node.subscribe("").await?.0, kept);
         assert_eq!(queued(&mut feed?.1), [None]);
