@@ -805,8 +805,8 @@ TESTED = [
      "self.feeds.skip();", "",
      "a subscriber does not learn that a snapshot has replaced some events",
      "-p devts-store --test it snapshot_is_reported_as_a_lag"),
-    ("restore-hides-events", f"{STORE}/machine/running.rs",
-     "self.announcer.forget_history();", "",
+    ("restore-hides-events", f"{STORE}/machine/events/announcer.rs",
+     "self.announced = None;", "",
      "a subscriber does not learn that a restore has undone commands",
      "-p devts-store --test it restore_is_reported_as_a_lag"),
 ]

@@ -27,6 +27,8 @@ pub(crate) struct Announcer {
     /// subscriber must not start from an earlier state. It is `None` until the state machine has a state of
     /// the present store.
     announced: Option<u64>,
+    /// The store whose indexes `announced` counts.
+    store_id: Option<u64>,
     pub(crate) audit: Option<Box<dyn Audit>>,
 }
 
@@ -82,9 +84,12 @@ impl Announcer {
         }
     }
 
-    /// Called when the disk was replaced. The next state may be that of another store, with lower indexes.
-    pub(crate) fn forget_history(&mut self) {
-        self.announced = None;
+    /// Called before the state machine gets a state of this store. Another store may have lower indexes. The
+    /// same one has the same commands, even if this node has lost its disk and fetches them again.
+    pub(crate) fn follow(&mut self, store_id: u64) {
+        if self.store_id.replace(store_id) != Some(store_id) {
+            self.announced = None;
+        }
     }
 
     fn send_after(&mut self, announced: u64, announcements: &[Announcement], node: &Cluster) {

@@ -93,7 +93,8 @@ impl Worker {
         }
         let applied = self.files.applied;
         self.backlog.remove_until(applied.index);
-        if self.is_verified && !self.is_replaying_backup(replica, &machine.announcer) {
+        let end_of_backup = self.end_of_pending_backup(replica, &machine.announcer);
+        if self.is_verified && end_of_backup.is_none() {
             machine.announcer.catch_up_to(applied.index); // before any barrier that includes a snapshot
         }
         self.wake_waiters(member);
@@ -101,7 +102,7 @@ impl Worker {
         machine.set_time(applied.time);
         let is_paused = self.full_disk.as_ref().is_some_and(|full| cx.now() < full.retry_at);
         if self.jobs.is_idle() && !is_paused && !self.is_gathering(replica, machine, cx) {
-            self.start_next_job(machine, cx);
+            self.start_next_job(end_of_backup, machine, cx);
         }
         Ok(())
     }
@@ -118,7 +119,7 @@ impl Worker {
         expects_more && is_small && !is_awaited() && self.backlog.lag(cx.now()) < GATHERING
     }
 
-    fn start_next_job(&mut self, machine: &RunningMachine, cx: &Cx) {
+    fn start_next_job(&mut self, end_of_backup: Option<u64>, machine: &RunningMachine, cx: &Cx) {
         if self.must_measure_files() {
             self.measure_files(cx);
         } else if self.may_sync() && self.is_sync_due(cx) {
@@ -126,7 +127,7 @@ impl Worker {
         } else if self.should_start_subscribers(&machine.announcer) {
             self.start_subscribers(cx);
         } else if self.backlog.first().is_some() {
-            self.start_batch(machine, cx);
+            self.start_batch(end_of_backup, machine, cx);
         } else {
             self.full_disk = None; // a snapshot may have replaced the commands that did not fit
             if self.is_verified {
@@ -160,9 +161,13 @@ impl Worker {
             || self.synced_at.is_none_or(|at| cx.now() >= at + interval)
     }
 
-    fn start_batch(&mut self, machine: &RunningMachine, cx: &Cx) {
+    fn start_batch(&mut self, end_of_backup: Option<u64>, machine: &RunningMachine, cx: &Cx) {
         self.starts.is_batch_next = false;
-        let batch = self.backlog.batch();
+        let mut batch = self.backlog.batch();
+        if let Some(end) = end_of_backup {
+            // No new command may complete before subscribers have learned of the restore.
+            batch.retain(|(index, _)| *index < end);
+        }
         let commands = batch.len();
         let period = self.sampler.next_period(cx.now());
         let triage = machine.triage.clone();

@@ -59,11 +59,15 @@ impl fmt::Debug for Starts {
 }
 
 impl Worker {
-    /// Returns whether the machine has yet to apply commands that a backup had beside its files. Subscribers
-    /// may have got their events before the restore, so the gap is reported after them.
-    pub(super) fn is_replaying_backup(&self, replica: &Replica, announcer: &Announcer) -> bool {
-        let precedes_restore = |index| gaps::of(replica.map()).any(|gap| index < gap.start);
-        !announcer.has_history() && self.backlog.first().is_some_and(|next| precedes_restore(next.index))
+    /// Returns the index after the last restored backup, while the machine has yet to apply commands that the
+    /// backup had beside its files. Subscribers may have got their events before the restore, so the gap is
+    /// reported after those commands.
+    pub(super) fn end_of_pending_backup(&self, replica: &Replica, announcer: &Announcer) -> Option<u64> {
+        if announcer.has_history() {
+            return None;
+        }
+        let next = self.backlog.first()?.index;
+        gaps::of(replica.map()).last().map(|gap| gap.start).filter(|end| next < *end)
     }
 
     /// A barrier has preceded each start, but a restore or a snapshot may have replaced the files since then.

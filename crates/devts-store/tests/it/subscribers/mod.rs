@@ -34,6 +34,7 @@ with_both_kinds!(
     subscriber_gets_the_matching_events_of_each_later_command_before_its_reply,
     subscribers_that_start_during_commands_miss_none,
     events_are_not_repeated_after_a_disk_error,
+    events_are_not_repeated_after_the_loss_of_the_raft_log,
     #[ignore = "slow"]
     snapshot_is_reported_as_a_lag,
     restore_is_reported_as_a_lag,
@@ -112,6 +113,32 @@ async fn events_are_not_repeated_after_a_disk_error<K: Kind>(
     assert_eq!(logs::count("disk failed, reopening it"), 1);
     indexes.push(Some(nodes[0].store.apply(Append::to(&[""])).await?));
     assert_eq!(queued(&mut feed), indexes);
+    Ok(())
+}
+
+/// The node fetches the state from its peers, whose disk machines are behind its own.
+async fn events_are_not_repeated_after_the_loss_of_the_raft_log<K: Kind>(
+    world: &World,
+    hosts: &[sim::Machine],
+) -> Result {
+    let nodes = Instance::<K>::start_three(hosts).await?;
+    nodes[1].store.apply(Append::to(&[""])).await?;
+    nodes[1].store.take_leadership().await?;
+    let (_, mut feed) = nodes[0].subscribe("").await?;
+    nodes[1..].iter().for_each(|node| node.files.is_full.set(true));
+    let mut indexes = vec![nodes[0].store.apply(Append::to(&[""])).await?];
+
+    let (disk, old_id) = (hosts[0].disk(), nodes[0].store.disk_id().await?);
+    disk.list().iter().try_for_each(|name| disk.remove(name))?;
+    disk.fail_next_sync();
+    _ = nodes[1].store.put("key", "meets the error").await;
+    world.sleep(10 * SECOND).await;
+    assert_ne!(nodes[0].store.disk_id().await?, old_id);
+
+    nodes[1..].iter().for_each(|node| node.files.is_full.set(false));
+    world.sleep(10 * SECOND).await;
+    indexes.push(nodes[0].store.apply(Append::to(&[""])).await?);
+    assert_eq!(Vec::from_iter(queued(&mut feed).into_iter().flatten()), indexes);
     Ok(())
 }
 
