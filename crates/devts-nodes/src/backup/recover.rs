@@ -25,7 +25,7 @@ pub struct Recovery {
 
 impl Recovery {
     fn of(kind: &str, nodes: Vec<SurveyedNode>) -> Result<Recovery, BackupError> {
-        Ok(Recovery { kind: kind.into(), source: newest(kind, &nodes)?.clone(), nodes })
+        Ok(Recovery { kind: kind.into(), source: newest(kind, nodes.iter())?.clone(), nodes })
     }
 
     /// Returns the node kind of the store.

@@ -16,7 +16,7 @@ impl Backups {
     pub(super) async fn choose_source(&self, kind: &str, is_stale: bool) -> Result<Source, BackupError> {
         let (node, nodes) = if is_stale {
             let nodes = self.survey(kind).await?;
-            (self.newest_replica(kind, nodes.clone())?, nodes)
+            (self.newest_replica(kind, &nodes)?, nodes)
         } else {
             let node = self.ready_replica(kind).await?;
             (node, self.survey_responsive(kind, node).await)
@@ -26,20 +26,21 @@ impl Backups {
 
     /// Returns the node with the most recent data. If the cluster has two stores of this kind, it considers
     /// only the store of the preferred instance, so that an operator can back up a superseded store.
-    fn newest_replica(&self, kind: &str, mut nodes: Vec<SurveyedNode>) -> Result<NodeId, BackupError> {
-        let preferred =
-            nodes.iter().find(|node| node.survey.has_data && node.member.address == self.preferred);
-        if let Some(preferred) = preferred.filter(|node| data_of_other_store(node, &nodes).is_some()).cloned()
-        {
-            nodes.retain(|node| node.survey.founders == preferred.survey.founders);
-        }
-        Ok(newest(kind, &nodes)?.member.id)
+    fn newest_replica(&self, kind: &str, nodes: &[SurveyedNode]) -> Result<NodeId, BackupError> {
+        let preferred = nodes
+            .iter()
+            .find(|node| node.survey.has_data && node.member.address == self.preferred)
+            .filter(|node| data_of_other_store(node, nodes).is_some());
+        let is_candidate = |node: &&SurveyedNode| {
+            preferred.is_none_or(|preferred| node.survey.founders == preferred.survey.founders)
+        };
+        Ok(newest(kind, nodes.iter().filter(is_candidate))?.member.id)
     }
 }
 
 fn describe_other_store(kind: &str, source: NodeId, nodes: &[SurveyedNode]) -> Option<String> {
     let source = nodes.iter().find(|node| node.member.id == source)?;
-    // A source without a store of its own may have the data of any store.
+    // If the source does not know its store, any two stores with data deserve the warning.
     let reference = match source.survey.founders.is_empty() {
         true => nodes.iter().find(|node| node.survey.has_data)?,
         false => source,

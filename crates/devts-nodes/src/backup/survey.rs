@@ -33,8 +33,8 @@ impl Backups {
         Ok(nodes)
     }
 
-    /// Surveys the node `needed`, and those other nodes of its store that respond promptly. It is for an
-    /// operation that the others must not be able to stop.
+    /// Surveys the nodes of a store, and leaves out those that do not respond in time. Only `needed` gets the
+    /// full timeout, so that a hung node cannot hold up an operation that does not depend on it.
     pub(super) async fn survey_responsive(&self, kind: &str, needed: NodeId) -> Vec<SurveyedNode> {
         let timeout = |node| if node == needed { self.timeout } else { self.timeout.min(RESPONSIVE_TIMEOUT) };
         self.query_nodes(kind, timeout).await.into_iter().flatten().collect()
@@ -85,13 +85,16 @@ impl Backups {
 }
 
 /// Returns the node with the most recent data. That can be a backup which an interrupted operation has left.
-pub(super) fn newest<'a>(kind: &str, nodes: &'a [SurveyedNode]) -> Result<&'a SurveyedNode, BackupError> {
+pub(super) fn newest<'a>(
+    kind: &str,
+    nodes: impl Iterator<Item = &'a SurveyedNode> + Clone,
+) -> Result<&'a SurveyedNode, BackupError> {
     // New instances may have started an empty store next to the survivors, so data ranks before the index.
     let rank = |node: &&SurveyedNode| match node.survey.backup {
         Some(index) => (true, index, true),
         None => (node.survey.has_data, node.survey.applied, false),
     };
-    let holders = nodes.iter().filter(|node| node.survey.backup.is_some() || node.survey.last.index > 0);
+    let holders = nodes.filter(|node| node.survey.backup.is_some() || node.survey.last.index > 0);
     let furthest = holders.clone().max_by_key(rank).ok_or_else(|| BackupError::Refused {
         why: format!("no running node of `{kind}` has any data: start a node that has, or restore a backup"),
     })?;

@@ -47,7 +47,7 @@ impl Backups {
     /// The kinds are read one after the other, and a `Kv` in pages, while the cluster keeps serving.
     /// [`Backup::omitted`] names the node kinds that are left out. That includes your own nodes if none of
     /// them responds, which is also logged. If the cluster has two stores of one kind, this backs up only one
-    /// of them. It logs a warning if a node of the other one has data, and says so within 2 s.
+    /// of them. It logs a warning if the other store has data, unless its nodes take over 2 s to respond.
     ///
     /// # Errors
     ///

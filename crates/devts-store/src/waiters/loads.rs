@@ -13,9 +13,9 @@ const LIMIT: Load = Load { writes: MAX_WRITES, bytes: 8 << 20 };
 
 /// The number and total size of uncommitted writes or commands.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Load {
+pub(crate) struct Load {
     pub(super) writes: usize,
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
 }
 
 impl Load {
@@ -40,13 +40,13 @@ impl Load {
 
 /// The uncommitted commands, or the uncommitted writes in one namespace.
 #[derive(Debug, Default)]
-pub(super) struct Loads {
+pub(crate) struct Loads {
     total: Load,
     by_sender: SortedMap<NodeId, Load>,
 }
 
 impl Loads {
-    pub(super) fn total(&self) -> Load {
+    pub(crate) fn total(&self) -> Load {
         self.total
     }
 
@@ -74,7 +74,7 @@ impl Loads {
     /// batch, which have not been added yet.
     ///
     /// Commands are limited only by size, because they hold no request open.
-    pub(super) fn admits_command(
+    pub(crate) fn admits_command(
         &self,
         sender: NodeId,
         admitted: usize,

@@ -132,20 +132,9 @@ impl Writers {
         self.waiting.insert(at, writer);
     }
 
-    /// Returns the size of the uncommitted commands.
-    pub(crate) fn command_bytes(&self) -> usize {
-        self.command_loads.total().bytes
-    }
-
-    /// See [`Loads::admits_command`].
-    pub(crate) fn admits_command(
-        &self,
-        sender: NodeId,
-        admitted: usize,
-        len: usize,
-        replicas: impl FnOnce() -> usize,
-    ) -> bool {
-        self.command_loads.admits_command(sender, admitted, len, replicas)
+    /// Returns the number and size of the uncommitted commands.
+    pub(crate) fn command_loads(&self) -> &Loads {
+        &self.command_loads
     }
 
     /// Registers a batch of commands that ends at the position `last`.

@@ -59,9 +59,10 @@ impl fmt::Debug for Starts {
 }
 
 impl Worker {
-    /// Returns the index after the last restored backup, while the machine has yet to apply commands that the
-    /// backup had beside its files. Subscribers may have got their events before the restore, so the gap is
-    /// reported after those commands.
+    /// Returns the index that follows a restored backup, until the machine has applied the backup's commands.
+    ///
+    /// A backup can have commands that its files do not include yet. Subscribers may have got their events
+    /// before the restore, so the gap is reported only after them.
     pub(super) fn end_of_pending_backup(&self, replica: &Replica, announcer: &Announcer) -> Option<u64> {
         if announcer.has_history() {
             return None;

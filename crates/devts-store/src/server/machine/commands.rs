@@ -118,7 +118,8 @@ impl Member {
         let mut refused = self.refusal_of_any_proposal().or_else(|| common.host.backlog_refusal());
         let mut count = 0;
         let mut bytes = 0;
-        let space = self.volume.capacity(self.writers.command_bytes() + common.host.backlog_bytes());
+        let loads = self.writers.command_loads();
+        let space = self.volume.capacity(loads.total().bytes + common.host.backlog_bytes());
         for payload in payloads {
             // The caller's node checks this too, but may learn of it later.
             if self.volume.is_store_full() && may_add_data(&payload, common) {
@@ -126,7 +127,7 @@ impl Member {
             }
             let proposal = Proposal::Command(Command { term, payload });
             let replicas = || self.replica_count();
-            let fits = bytes < space && self.writers.admits_command(sender, bytes, proposal.len(), replicas);
+            let fits = bytes < space && loads.admits_command(sender, bytes, proposal.len(), replicas);
             if refused.is_some() || !fits {
                 refused.get_or_insert(Refusal::Busy);
                 break;

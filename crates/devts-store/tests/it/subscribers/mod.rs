@@ -128,7 +128,8 @@ async fn events_are_not_repeated_after_the_loss_of_the_raft_log<K: Kind>(
     nodes[1..].iter().for_each(|node| node.files.is_full.set(true));
     let mut indexes = vec![nodes[0].store.apply(Append::to(&[""])).await?];
 
-    let (disk, old_id) = (hosts[0].disk(), nodes[0].store.disk_id().await?);
+    let old_id = nodes[0].store.disk_id().await?;
+    let disk = hosts[0].disk();
     disk.list().iter().try_for_each(|name| disk.remove(name))?;
     disk.fail_next_sync();
     _ = nodes[1].store.put("key", "meets the error").await;
