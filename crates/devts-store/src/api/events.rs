@@ -14,9 +14,10 @@ impl At {
     /// **Events are not durable.** Only a subscriber that is running gets them. To do something for each
     /// command even across a crash, keep an outbox in the state.
     ///
-    /// The closure runs only on a node that has a subscriber for the event, so it must have no effect. If it
-    /// panics, the command continues, and the node's subscribers get [`Lagged`](devts::FeedItem::Lagged).
-    /// Events are never sent to another node, so any release can add or change them.
+    /// The closure runs only on a node that has a subscriber for the event, so it must have no effect. A
+    /// panic while the node creates, encodes or clones the event does not fail the command, but the node's
+    /// subscribers get [`Lagged`](devts::FeedItem::Lagged). Events are never sent to another node, so any
+    /// release can add or change them.
     ///
     /// The events of a [`DiskMachine`](crate::DiskMachine) are delivered if its `apply` returns `Ok`, so
     /// announce a change only when no savepoint can undo it any more.

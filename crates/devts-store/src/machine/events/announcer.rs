@@ -5,6 +5,7 @@
 
 use super::collector::{Announcement, Collected, Collector};
 use super::feeds::Feeds;
+use crate::machine::format::guard;
 use crate::support::logging::warn_throttled;
 use devts::Cluster;
 use devts::toolkit::extension;
@@ -68,10 +69,7 @@ impl Announcer {
         match collected {
             None => {}
             Some(Ok(announcements)) => self.send_after(announced, &announcements, node),
-            Some(Err(why)) => {
-                warn_throttled(node, LOG_TARGET, "event", format!("{why}. Subscribers get `Lagged` instead"));
-                self.report_gap(last);
-            }
+            Some(Err(why)) => self.report_failure(&why, last, node),
         }
     }
 
@@ -96,13 +94,28 @@ impl Announcer {
         let commands = announcements.chunk_by(|left, right| left.index == right.index);
         let mut lost = 0;
         for command in commands.filter(|command| command[0].index > announced) {
-            lost += self.feeds.send(command);
-            self.audit.iter_mut().for_each(|audit| audit.on_events(command[0].index));
+            let index = command[0].index;
+            // Sending clones the events, which runs user code.
+            match guard(|| Ok(self.feeds.send(command))) {
+                Ok(missed) => {
+                    lost += missed;
+                    self.audit.iter_mut().for_each(|audit| audit.on_events(index));
+                }
+                Err(why) => {
+                    let why = format!("cannot clone an event of command {index}: {why}");
+                    self.report_failure(&why, index, node);
+                }
+            }
         }
         if lost > 0 {
             let text = "times that a subscriber has missed the events of a command because it was too slow";
             node.increment_counter("devts_store_subscribers_lagged_total", text, lost);
         }
+    }
+
+    fn report_failure(&mut self, why: &str, until: u64, node: &Cluster) {
+        warn_throttled(node, LOG_TARGET, "event", format!("{why}. Subscribers get `Lagged` instead"));
+        self.report_gap(until);
     }
 
     fn report_gap(&mut self, until: u64) {

@@ -10,6 +10,8 @@ use std::io::{self, ErrorKind};
 
 /// The key for which creating the event panics.
 pub(super) const PANICS: &str = "panics";
+/// The key for which cloning the event panics.
+pub(super) const CLONE_PANICS: &str = "clone panics";
 
 /// Announces one [`Link`] for each key.
 #[derive(Default, Serialize, Deserialize)]
@@ -34,13 +36,20 @@ impl Append {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Event)]
+#[derive(Debug, PartialEq, Serialize, Deserialize, Event)]
 #[event("chain.link")]
 pub(super) struct Link {
     pub(super) key: String,
     /// The index of the command before this one.
     pub(super) previous: u64,
     content: Bytes,
+}
+
+impl Clone for Link {
+    fn clone(&self) -> Link {
+        assert_ne!(self.key, CLONE_PANICS, "a bug in `clone`");
+        Link { key: self.key.clone(), previous: self.previous, content: self.content.clone() }
+    }
 }
 
 pub(super) type Links = Feed<Announced<Link>>;

@@ -5,7 +5,7 @@ mod random;
 
 use crate::hosts::{SECOND, with_hosts};
 use crate::logs;
-use chain::{Append, Chain, Files, Instance, Kind, Links, PANICS};
+use chain::{Append, CLONE_PANICS, Chain, Files, Instance, Kind, Links, PANICS};
 use devts::FeedItem::{Item, Lagged};
 use devts::rt::Runtime;
 use devts::sim::{self, Fault, Shared, World};
@@ -42,6 +42,7 @@ with_both_kinds!(
     subscriber_that_never_reads_keeps_a_bounded_buffer_and_lags,
     stalled_subscribers_share_one_bound_and_spare_a_quick_one,
     panics_of_a_subscriber_or_an_event_stop_no_node,
+    panic_in_the_clone_of_an_event_is_reported_as_a_lag,
     feed_ends_when_it_keeps_a_server_waiting_or_its_node_stops,
 );
 
@@ -260,6 +261,20 @@ async fn panics_of_a_subscriber_or_an_event_stop_no_node<K: Kind>(
     assert_eq!(queued(&mut feed), [None, Some(index)]);
     world.sleep(SECOND).await;
     assert_eq!(logs::count("a bug in the closure"), 1, "only the node with a subscriber runs the closure");
+    Ok(())
+}
+
+async fn panic_in_the_clone_of_an_event_is_reported_as_a_lag<K: Kind>(
+    _: &World,
+    hosts: &[sim::Machine],
+) -> Result {
+    let node = &Instance::<K>::start_three(hosts).await?[0];
+    let (_, mut feed) = node.subscribe("").await?;
+    logs::capture();
+    node.store.apply(Append::to(&[CLONE_PANICS])).await?;
+    let index = node.store.apply(Append::to(&[""])).await?;
+    assert_eq!(queued(&mut feed), [None, Some(index)]);
+    assert_eq!(logs::count("a bug in `clone`"), 1);
     Ok(())
 }
 
