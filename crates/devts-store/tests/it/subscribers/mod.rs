@@ -302,6 +302,40 @@ async fn feed_ends_when_it_keeps_a_server_waiting_or_its_node_stops<K: Kind>(
     Ok(())
 }
 
+/// A replica with a full disk has both the last commands of a backup and a new command to apply.
+#[test]
+fn lag_of_a_restore_does_not_cover_a_later_command() {
+    with_hosts(1, async |world, hosts| {
+        let nodes = Instance::<OnDisk<Files>>::start_three(hosts).await?;
+        let backups = Backups::new(nodes[0].store.node());
+        nodes[0].store.apply(Append::to(&[""])).await?;
+        let (_, mut feed) = nodes[1].subscribe("").await?;
+        nodes.iter().for_each(|node| node.files.is_full.set(true));
+
+        // The commands of a failed batch are retried one by one. The first command fills that batch, so the
+        // second one can share a batch with later commands.
+        let commands = [(1 << 20) - 128, 0].map(|bytes| Append::to(&[""]).padded(bytes));
+        let stuck = join_all(commands.map(|command| nodes[0].store.apply(command)));
+        let restore = async {
+            world.sleep(SECOND).await;
+            backups.replace(&backups.take_stale().await?).await
+        };
+        join(stuck, restore).await.1?;
+        world.sleep(5 * SECOND).await;
+
+        nodes[0].files.is_full.set(false);
+        nodes[2].files.is_full.set(false);
+        world.sleep(5 * SECOND).await;
+        let later = nodes[0].store.apply(Append::to(&[""])).await?;
+        world.sleep(SECOND).await;
+
+        nodes[1].files.is_full.set(false);
+        world.sleep(5 * SECOND).await;
+        assert_eq!(queued(&mut feed), [None, Some(later)]);
+        Ok(())
+    });
+}
+
 #[test]
 fn batch_that_fails_on_a_full_disk_announces_only_when_it_succeeds() {
     with_hosts(1, async |world, hosts| {
