@@ -132,7 +132,7 @@ impl Writers {
         self.waiting.insert(at, writer);
     }
 
-    /// Returns the number and size of the uncommitted commands.
+    /// Returns the load of the uncommitted commands, in total and for each sender.
     pub(crate) fn command_loads(&self) -> &Loads {
         &self.command_loads
     }

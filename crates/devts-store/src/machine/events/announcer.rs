@@ -82,8 +82,11 @@ impl Announcer {
         }
     }
 
-    /// Called before the state machine gets a state of this store. Another store may have lower indexes. The
-    /// same one has the same commands, even if this node has lost its disk and fetches them again.
+    /// Called before the state machine loads a state of the store `store_id`.
+    ///
+    /// A different store may reuse indexes, so this resets `announced`. For the same store it is kept: a node
+    /// that has lost its disk fetches commands again, and must not repeat their events. That assumes that the
+    /// store has not been rolled back to old copies of its volumes, which keep its id.
     pub(crate) fn follow(&mut self, store_id: u64) {
         if self.store_id.replace(store_id) != Some(store_id) {
             self.announced = None;

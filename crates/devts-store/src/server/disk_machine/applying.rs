@@ -165,7 +165,8 @@ impl Worker {
         self.starts.is_batch_next = false;
         let mut batch = self.backlog.batch();
         if let Some(end) = end_of_backup {
-            // No new command may complete before subscribers have learned of the restore.
+            // The events of this batch are discarded, because the restore has not been reported yet. Commands
+            // from after the restore must therefore wait for the next batch.
             batch.retain(|(index, _)| *index < end);
         }
         let commands = batch.len();

@@ -312,8 +312,8 @@ fn lag_of_a_restore_does_not_cover_a_later_command() {
         let (_, mut feed) = nodes[1].subscribe("").await?;
         nodes.iter().for_each(|node| node.files.is_full.set(true));
 
-        // The commands of a failed batch are retried one by one. The first command fills that batch, so the
-        // second one can share a batch with later commands.
+        // The commands of a batch that fails are retried one by one, which would hide the bug. The first
+        // command is large enough to fill that batch, so the second one is still batched as usual.
         let commands = [(1 << 20) - 128, 0].map(|bytes| Append::to(&[""]).padded(bytes));
         let stuck = join_all(commands.map(|command| nodes[0].store.apply(command)));
         let restore = async {
