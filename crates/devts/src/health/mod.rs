@@ -30,7 +30,8 @@ pub const HANGS_AFTER: Duration = Duration::from_secs(10);
 /// A turn that has run for this long makes its node [`State::Behind`] if callers wait for it. A write makes
 /// it [`State::Failed`], because a long turn may be intended, but a stalled disk never is.
 pub const STALLS_AFTER: Duration = Duration::from_secs(15);
-/// A node has [`State::Failed`] once it has been behind for this long, and its lag is as long.
+/// A node has [`State::Failed`] once it has been behind for this long, and its lag is as long. A turn that
+/// has run for this long makes its node [`State::Behind`] even if no caller is known to wait.
 pub const FAILS_AFTER: Duration = Duration::from_secs(60);
 
 /// For how long a node has to be well at most, before it returns to the load balancer.
@@ -58,7 +59,7 @@ pub enum State {
 /// What a node knows about itself and its peers at one moment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Symptoms {
-    /// For how long its oldest unfinished work has waited.
+    /// For how long its oldest unfinished work has waited, leaving out work that must not make it fail.
     pub lag: Duration,
     /// For how long the write in progress has lasted.
     pub write: Duration,

@@ -165,6 +165,65 @@ fn hung_node_is_not_ready_nor_picked_and_stops_serving_once_a_request_expires() 
 }
 
 #[test]
+fn turn_of_a_minute_makes_a_node_behind_however_few_callers_wait_but_never_failed() {
+    for workers in [0, 16] {
+        with_instances(None, async |world, instances| {
+            let [peer, _, hung] = instances else { unreachable!() };
+            peer.node.send(hung.node.id(), Query(1800 * SECOND)).await?;
+            world.sleep(SECOND).await;
+            for _ in 0..workers {
+                let node = hung.node.clone();
+                world.spawn(async move { node.with(|_, _| ()).await.unwrap() });
+            }
+            world.sleep(57 * SECOND).await;
+            assert_eq!(hung.probes(), (true, false), "with {workers} workers");
+            world.sleep(5 * SECOND).await;
+            for _ in 0..173 {
+                assert_eq!(hung.probes(), (false, false), "with {workers} workers");
+                assert!(peer.counts_on(hung), "a long turn may be intended");
+                world.sleep(10 * SECOND).await;
+            }
+            world.sleep(20 * SECOND).await; // the turn ends, and then the probation
+            assert!(hung.probes() == (true, true) && peer.picks(hung));
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn turns_of_less_than_a_minute_take_no_instance_out_while_their_callers_are_patient() {
+    with_instances(None, async |world, instances| {
+        let [peer, _, busy] = instances else { unreachable!() };
+        for seconds in [40, 55, 40] {
+            let caller = peer.node.clone();
+            let to = busy.node.id();
+            let query = Query(seconds * SECOND);
+            world.spawn(async move { caller.request(to, query).timeout(600 * SECOND).await.unwrap() });
+        }
+        for _ in 0..150 {
+            world.sleep(SECOND).await;
+            busy.process.can_serve()?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn long_turns_on_most_instances_take_none_out() {
+    with_instances(None, async |world, instances| {
+        for hung in &instances[1..] {
+            instances[0].node.send(hung.node.id(), Query(600 * SECOND)).await?;
+            world.sleep(20 * SECOND).await;
+        }
+        for _ in 0..300 {
+            world.sleep(SECOND).await;
+            assert!(instances.iter().all(|instance| instance.process.can_serve().is_ok()));
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn instances_keep_serving_if_most_of_them_hang() {
     with_instances(None, async |world, instances| {
         let caller = &instances[0].node;

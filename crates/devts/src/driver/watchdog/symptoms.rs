@@ -1,7 +1,7 @@
 //! Times the running turn and the running write to the journal, and logs those that are slow or hang.
 
 use crate::driver::WATCHDOG_INTERVAL;
-use crate::health::{HANGS_AFTER, MAX_LAG, STALLS_AFTER, State, Symptoms};
+use crate::health::{FAILS_AFTER, HANGS_AFTER, MAX_LAG, STALLS_AFTER, State, Symptoms};
 use crate::node_core::Core;
 use crate::queues::mailbox::Item;
 use devts_proto::Instant;
@@ -87,15 +87,19 @@ impl Timings {
     /// `state` is the result of the last review.
     pub(super) fn symptoms(&self, core: &Core, state: State) -> Symptoms {
         let write = self.write_lag();
-        let lag = write.max(self.turn.observed);
-        let blocks_calls = self.turn.observed >= STALLS_AFTER && self.has_call_expired;
+        let turn = self.turn.observed;
+        let blocks_calls = turn >= STALLS_AFTER && self.has_call_expired;
+        // Nothing expires at a node that gets only events, or the closures of a small pool of workers.
+        let is_turn_stuck = turn >= FAILS_AFTER;
+        // A lasting lag makes the node fail. A long turn may be intended, so it counts only if it blocks calls.
+        let lag = if blocks_calls { write.max(turn) } else { write };
         // The probation would otherwise end during the next write, before that one counts as stalled too.
         let is_disk_still_sick = state == State::Failed && write >= MAX_LAG;
         Symptoms {
             lag,
             write,
             is_disk_slow: false,
-            holds_up_callers: blocks_calls || is_disk_still_sick,
+            holds_up_callers: blocks_calls || is_turn_stuck || is_disk_still_sick,
             do_most_peers_serve: core.do_most_peers_serve() == Some(true),
         }
     }
