@@ -98,7 +98,8 @@ fn the_log_has_one_line_for_each_membership_change() {
                 .await;
             let [at_first, at_second] = [&first, &second].map(|node| info("devts::membership", node));
             let [one, two] = [&first, &second].map(|node| node.id().to_string()[..4].to_owned());
-            assert_eq!(logged(&format!("{at_first} founded a cluster")), 1);
+            let alone = "is the first member of a cluster: no other instance is running yet";
+            assert_eq!(logged(&format!("{at_first} {alone}")), 1);
             assert_eq!(logged(&format!("{at_second} joined a cluster of 2 nodes through {one}")), 1);
             assert_eq!(
                 logged(&format!("{} got the state from {one} (1 B)", info("devts::node", &second))),
@@ -256,6 +257,77 @@ fn each_start_logs_whether_persisted_data_was_found() {
     assert_eq!(lines.each_ref().map(|line| logged(line)), [1, 1], "{:?}", LINES.lock().unwrap());
 }
 
+/// Returns the lines that contain `text`. A simulation logs without a delay.
+fn lines_with(text: &str) -> Vec<String> {
+    LINES.lock().unwrap().iter().filter(|line| line.contains(text)).cloned().collect()
+}
+
+#[test]
+fn full_restart_is_not_logged_as_a_new_cluster() {
+    capture_log();
+    let world = devts_sim::World::new(73);
+    let runtimes = ["n1", "n2"].map(|name| Arc::new(world.machine(name)) as common::ArcRuntime);
+    let outcome = world.block_on(async {
+        for _ in 0..2 {
+            let [first, second] = runtimes.each_ref().map(|runtime| {
+                let node = ledger(runtime, ["n1:4000", "n2:4000"]).bind(4000).cluster("restarted");
+                node.data("ledger").expect(3).into_future()
+            });
+            let (first, second) = futures_util::future::try_join(first, second).await.unwrap();
+            common::stop([first, second]).await;
+        }
+    });
+    outcome.unwrap();
+    let text = "is the first member of cluster `restarted`: the instances that are starting join it now";
+    assert_eq!(lines_with(text).len(), 2, "{:?}", lines_with("`restarted`"));
+}
+
+#[test]
+fn process_that_only_reports_its_health_says_so_once_at_the_start() {
+    capture_log();
+    let world = devts_sim::World::new(74);
+    let warnings = |node: &Cluster| warnings_of(node, "health is only reported (`DEVTS_HEALTH=report`");
+    let outcome = world.block_on(async {
+        for (health, of_later_node, expected) in
+            [("report", None, [1, 0]), ("enforce", None, [0, 0]), ("enforce", Some(false), [0, 1])]
+        {
+            let process = devts::Process::from_vars([("DEVTS_HEALTH", health)]).unwrap();
+            let process = process.with_runtime(world.machine("n1"));
+            let first = process.join(common::Ledger::default()).await.unwrap();
+            let mut later = process.join(common::Ledger::default()).name("later");
+            if let Some(is_enforced) = of_later_node {
+                later = later.enforce_health(is_enforced);
+            }
+            let later = later.await.unwrap();
+            world.sleep(Duration::from_secs(60)).await;
+            assert_eq!([warnings(&first), warnings(&later)], expected, "{health}, {of_later_node:?}");
+            process.stop().await.unwrap();
+        }
+    });
+    outcome.unwrap();
+}
+
+#[test]
+fn second_node_in_a_directory_says_at_once_that_it_waits_for_the_lock() {
+    capture_log();
+    let world = devts_sim::World::new(75);
+    let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
+    let outcome = world.block_on(async {
+        let first = ledger(&runtime, ()).data("contested").await.unwrap();
+        let second = ledger(&runtime, ()).data("contested").into_future();
+        let release = async {
+            let line = "WARN devts another node uses contested: waiting for it to stop and release the lock";
+            for delay in [Duration::from_millis(100), Duration::from_secs(10)] {
+                world.sleep(delay).await;
+                assert_eq!(lines_with(line).len(), 1, "{:?}", lines_with("contested"));
+            }
+            first.stop().await.unwrap();
+        };
+        futures_util::future::join(second, release).await.0.unwrap();
+    });
+    outcome.unwrap();
+}
+
 #[test]
 fn a_joiner_logs_what_it_waits_for() {
     capture_log();
@@ -276,7 +348,7 @@ fn a_joiner_logs_what_it_waits_for() {
     for (node, waits, times) in [
         ("n14871", format!("waiting for 2 of 3 expected nodes, 1 so far; {seeds}"), 3),
         ("n14872", format!("waiting for a member; {seeds}"), 3),
-        ("n14873", "founded cluster `orders`".into(), 1),
+        ("n14873", "is the first member of cluster `orders`: no other instance is running yet".into(), 1),
     ] {
         let line = format!("INFO devts::membership node {node}: {waits}");
         assert_eq!(logged(&line), times, "{line}: {:?}", LINES.lock().unwrap());

@@ -30,7 +30,7 @@ fn node_keeps_running_while_its_log_output_is_blocked() {
         Site { process: Process::run(Runtime::Tokio, command, address), port }
     };
     let one = start(&first, true);
-    one.process.wait_log("founded cluster");
+    one.process.wait_log("first member of cluster");
     let mut silent = start(&second, false);
     one.process.wait_log(&format!("instance {second} joined"));
     silent.wait_until(Site::listens);

@@ -23,7 +23,7 @@ pub(crate) async fn when_unused<T: Send + 'static>(
         match on_disk(runtime.clone(), open.clone()).await {
             Err(DataError::InUse) if runtime.now() < deadline => {
                 if !std::mem::replace(&mut has_warned, true) {
-                    warn_in_use(runtime, path).await;
+                    warn_in_use(runtime, path, timeout).await;
                 }
                 runtime.sleep(RETRY).await;
             }
@@ -32,17 +32,16 @@ pub(crate) async fn when_unused<T: Send + 'static>(
     }
 }
 
-async fn warn_in_use(runtime: &Arc<dyn Runtime>, path: &Path) {
+async fn warn_in_use(runtime: &Arc<dyn Runtime>, path: &Path, timeout: Duration) {
     let directory = path.to_path_buf();
     let is_here = on_disk(runtime.clone(), move || is_locked_by_this_process(&directory)).await;
-    let path = path.display();
-    if is_here {
-        log::warn!(
-            target: "devts",
-            "another node in this process uses {path}: waiting for it to stop. Each node needs its own \
-             directory"
-        );
-    } else {
-        log::warn!(target: "devts", "another node uses {path}: waiting for it to stop");
-    }
+    let (holder, advice) = match is_here {
+        true => ("another node in this process", ". Each node needs its own directory"),
+        false => ("another node", ""),
+    };
+    log::warn!(
+        target: "devts",
+        "{holder} uses {}: waiting for it to stop and release the lock, for up to {timeout:?}{advice}",
+        path.display()
+    );
 }

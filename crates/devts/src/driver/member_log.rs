@@ -76,7 +76,11 @@ impl Driver {
         let members = self.engine.view().filter(|claim| !claim.is_guest());
         let logs_instances = self.logs_instances();
         let text = match self.engine.seed_node() {
-            None => format!("founded {cluster}"),
+            // This also follows each restart of all instances, so it must not suggest that the data is new.
+            None if self.engine.joiners().next().is_some() => {
+                format!("is the first member of {cluster}: the instances that are starting join it now")
+            }
+            None => format!("is the first member of {cluster}: no other instance is running yet"),
             Some(seed) if logs_instances => {
                 let instances = members.map(|claim| claim.address).collect::<SortedSet<_>>().len();
                 let through =

@@ -84,6 +84,7 @@ impl Inherited {
         options.vote.get_or_insert(self.settings.may_vote);
         options.zone = options.zone.take().or(self.settings.zone);
         options.enforce_health.get_or_insert(self.settings.enforces_health);
+        options.has_logged_health_mode = !self.settings.enforces_health;
         options.start_alone.get_or_insert(self.may_start_alone);
         skip::add(&mut options.skip, self.settings.skip);
         options.has_variables = self.settings.has_variables;

@@ -25,7 +25,7 @@ use crate::start::recovery;
 use crate::start::supervise::{report_panic, spawn_driver};
 use crate::sync::oneshot::Sender;
 use devts_proto::Instant;
-use devts_proto::claim::TypeEntry;
+use devts_proto::claim::{GUEST, TypeEntry};
 use devts_proto::engine::{Engine, Me};
 use devts_rt::{Listener, Runtime, Transport};
 use futures_util::future::AbortHandle;
@@ -95,6 +95,9 @@ pub(super) fn launch(
     core.add_own_types(own_types);
     if options.port.as_ref().is_none_or(|port| port.endpoint().is_none()) {
         core.log_line(Level::Info, "devts", format_args!("cluster port {address}"));
+    }
+    if !options.has_logged_health_mode {
+        warn_if_health_is_only_reported(&core);
     }
     let hosted = host(core.clone(), seed ^ 1);
     let dispatch = Dispatch::new(core.clone(), hosted, (entries, state_hooks), stored);
@@ -202,5 +205,14 @@ mod tests {
             let fast = ::crc32c::crc32c_append(::crc32c::crc32c_append(0, head), tail);
             assert_eq!(fast, crc32c(crc32c(0, head), tail));
         }
+    }
+}
+
+/// The setting is a remedy for a false alarm, and is easily forgotten afterwards.
+fn warn_if_health_is_only_reported(core: &Core) {
+    if !core.joining.settings.enforces_health && core.kind != GUEST {
+        let text = "health is only reported (`DEVTS_HEALTH=report` or `enforce_health(false)`): a node that is \
+                    slow or hangs keeps its duties, and its instance stays in the load balancer";
+        core.log_line(Level::Warn, "devts::node", text);
     }
 }

@@ -47,6 +47,8 @@ pub(crate) struct Options {
     pub(crate) vote: Option<bool>,
     pub(crate) zone: Option<String>,
     pub(crate) enforce_health: Option<bool>,
+    /// Whether the first node of this node's `Process` has logged that health is only reported.
+    pub(crate) has_logged_health_mode: bool,
     pub(crate) skip: Vec<u64>,
     /// Whether the node's process was configured from variables.
     pub(crate) has_variables: bool,
@@ -96,6 +98,7 @@ impl Options {
             vote: None,
             zone: None,
             enforce_health: None,
+            has_logged_health_mode: false,
             remove_after: None,
             timeout: None,
             on_minority: OnMinority::default(),
