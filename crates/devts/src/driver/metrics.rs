@@ -8,6 +8,7 @@ use crate::diagnostics::stats::histogram::Histogram;
 use crate::diagnostics::stats::{
     CustomCounter, Gauge, LabeledGauge, NodeCounters, PeerStats, Queue, Stats, Unit, Way,
 };
+use crate::health::State;
 use crate::members::views::View;
 use crate::node_core::Core;
 use crate::sync::lock;
@@ -97,6 +98,8 @@ const COUNTERS: Table<NodeCounters, u64> = &[
 ];
 
 const READY: (&str, &str) = ("devts_ready", "1 while this node can serve requests");
+const HEALTH: (&str, &str) =
+    ("devts_health", "state of this node's turns and journal: 0 if well, 2 if behind, 3 if failed");
 
 const GAUGES: Table<(Stats, View), u64> = &[
     ("devts_members", "members in this node's view, itself included, guests not", |(_, view)| {
@@ -148,6 +151,15 @@ fn held(queue: &Queue, unit: Unit) -> Option<f64> {
     (queue.unit == unit).then_some(queue.held as f64)
 }
 
+fn health_level(state: State) -> f64 {
+    match state {
+        State::Well => 0.0,
+        State::Slow => 1.0,
+        State::Behind => 2.0,
+        State::Failed => 3.0,
+    }
+}
+
 /// Counts the members that match a predicate.
 fn members(stats: &Stats, is_true: fn(&PeerStats) -> bool) -> u64 {
     stats.peers.iter().filter(|peer| peer.is_member && is_true(peer)).count() as u64
@@ -181,6 +193,7 @@ impl Driver {
                 describe();
             }
             self.metrics.publish(&self.core, &figures);
+            self.metrics.set((HEALTH.0, None), health_level(self.diagnosis()));
         }
     }
 
@@ -267,6 +280,7 @@ impl Drop for Metrics {
 
 fn describe() {
     metrics::describe_gauge!(READY.0, READY.1);
+    metrics::describe_gauge!(HEALTH.0, HEALTH.1);
     let described = |(name, text): (&'static str, &'static str)| metrics::describe_counter!(name, text);
     COUNTERS.iter().map(|metric| (metric.0, metric.1)).for_each(described);
     QUEUE_COUNTERS.iter().map(|metric| (metric.0, metric.1)).for_each(described);

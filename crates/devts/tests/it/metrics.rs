@@ -6,6 +6,7 @@ use devts::errors::JoinError;
 use devts::sim::{Fault, MachineId, SimCluster};
 use devts::{NodeId, Process};
 use devts_sim::World;
+use futures_util::future::{join_all, join3};
 use metrics::{
     Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit, with_local_recorder,
 };
@@ -141,6 +142,52 @@ fn restart_of_a_process_creates_no_new_series() {
         nodes,
         [fixed.into(), first.clone(), format!("{first}/ledger"), format!("{first}/ledger-2")].into()
     );
+}
+
+#[test]
+fn health_gauge_tells_behind_from_failed_even_if_health_is_only_reported() {
+    for is_enforced in [true, false] {
+        recorded(async |runtime, published| {
+            let peer = ledger(&runtime, ()).node_id(NodeId::new(1).unwrap()).await.unwrap();
+            let hung = ledger(&runtime, peer.address()).node_id(NodeId::new(2).unwrap());
+            let hung = hung.enforce_health(is_enforced).must_join().await.unwrap();
+            let hang = runtime.sleep(Duration::from_secs(100));
+            let turn = hung.call(move |_, _| Box::pin(hang));
+            let waiting = async {
+                runtime.sleep(Duration::from_secs(1)).await;
+                join_all((0..32).map(|_| hung.with(|_, _| ()))).await
+            };
+            let watch = async {
+                for (seconds, expected) in [(7, 0.0), (23, 2.0), (60, 3.0), (40, 0.0)] {
+                    runtime.sleep(Duration::from_secs(seconds)).await;
+                    assert_eq!([1, 2].map(|node| published.gauge("devts_health", node)), [0.0, expected]);
+                }
+            };
+            join3(turn, waiting, watch).await.0.unwrap();
+        });
+    }
+}
+
+#[test]
+fn health_gauge_counts_a_full_disk_as_behind() {
+    let published = Published::default();
+    let world = World::new(1);
+    let hosts = ["n1", "n2"].map(|name| world.machine(name));
+    let scenario = async {
+        let mut nodes = Vec::new();
+        for (id, host) in (1..).zip(&hosts) {
+            let runtime: ArcRuntime = Arc::new(host.clone());
+            let node = ledger(&runtime, "n1:4000").bind(4000).data("ledger");
+            nodes.push(node.node_id(NodeId::new(id).unwrap()).await.unwrap());
+        }
+        hosts[1].disk().set_full(true);
+        while !nodes[1].is_disk_full() {
+            _ = nodes[1].emit(Note(0)).await;
+        }
+        world.sleep(PUBLISHED).await;
+        assert_eq!([1, 2].map(|node| published.gauge("devts_health", node)), [0.0, 2.0]);
+    };
+    with_local_recorder(&published, || world.block_on(scenario)).unwrap();
 }
 
 #[test]

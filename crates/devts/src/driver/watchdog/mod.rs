@@ -56,6 +56,19 @@ impl Driver {
         if is_enforced { state } else { State::Well }
     }
 
+    /// Returns the state for monitoring, which does not depend on whether the node acts on it.
+    #[cfg(feature = "metrics")]
+    pub(super) fn diagnosis(&self) -> State {
+        let state = self.watchdog.health.state();
+        if self.core.condition.is_aside() {
+            State::Failed // until it has caught up
+        } else if self.core.is_disk_full() && self.core.do_most_peers_serve() != Some(false) {
+            state.max(State::Behind)
+        } else {
+            state
+        }
+    }
+
     /// Announces whether this node serves requests. Being unwell overrides that it does.
     pub(super) fn announce_availability(&mut self, availability: Availability, now: Instant) {
         self.availability = availability;
