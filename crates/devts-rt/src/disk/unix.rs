@@ -53,7 +53,7 @@ pub(super) fn open_directory(directory: &Path) -> io::Result<Option<fs::File>> {
 /// ignored, because the host persists the directory entries itself.
 pub(super) fn sync_directory(handle: &fs::File) -> io::Result<()> {
     let synced = handle.sync_all().or_else(|error| without_full_fsync(handle, error));
-    synced.or_else(|error| match error.kind() {
+    synced.map_err(classify_unsupported).or_else(|error| match error.kind() {
         ErrorKind::InvalidInput | ErrorKind::Unsupported => Ok(()),
         _ => Err(error),
     })
@@ -62,15 +62,38 @@ pub(super) fn sync_directory(handle: &fs::File) -> io::Result<()> {
 /// This must remain `flock`, which `File::try_lock` uses as well. Locks of another type would not exclude a
 /// process of 0.1.0 or 0.1.1.
 pub(super) fn try_lock(file: &fs::File) -> io::Result<()> {
-    Ok(rustix::fs::flock(file, rustix::fs::FlockOperation::NonBlockingLockExclusive)?)
+    let locked = rustix::fs::flock(file, rustix::fs::FlockOperation::NonBlockingLockExclusive);
+    locked.map_err(|code| classify_unsupported(code.into()))
 }
 
+/// Gives the kind `Unsupported` to each code with that meaning. `ENOTSUP` and `EOPNOTSUPP` are one code on
+/// Linux but two on macOS, and the standard library does not classify both.
+fn classify_unsupported(error: io::Error) -> io::Error {
+    let codes = [Errno::NOTSUP, Errno::OPNOTSUPP, Errno::NOSYS];
+    match Errno::from_io_error(&error) {
+        Some(code) if codes.contains(&code) => io::Error::new(ErrorKind::Unsupported, error),
+        _ => error,
+    }
+}
+
+#[cfg(not(target_vendor = "apple"))]
 pub(super) fn space(directory: &Path) -> io::Result<Space> {
     let volume = rustix::fs::statvfs(directory)?;
-    Ok(Space {
-        total: volume.f_blocks.saturating_mul(volume.f_frsize),
-        available: volume.f_bavail.saturating_mul(volume.f_frsize),
-    })
+    Ok(space_in_bytes(volume.f_blocks, volume.f_bavail, volume.f_frsize))
+}
+
+/// The `statvfs` of macOS counts blocks in 32 bits, which wrap at 16 TiB with blocks of 4 KiB.
+#[cfg(target_vendor = "apple")]
+pub(super) fn space(directory: &Path) -> io::Result<Space> {
+    let volume = rustix::fs::statfs(directory)?;
+    Ok(space_in_bytes(volume.f_blocks, volume.f_bavail, volume.f_bsize.into()))
+}
+
+fn space_in_bytes(total_blocks: u64, available_blocks: u64, block_size: u64) -> Space {
+    Space {
+        total: total_blocks.saturating_mul(block_size),
+        available: available_blocks.saturating_mul(block_size),
+    }
 }
 
 pub(super) fn private_directory() -> fs::DirBuilder {
@@ -91,5 +114,25 @@ pub(super) fn make_private(path: &Path) -> io::Result<()> {
     match mode & 0o007 {
         0 => Ok(()),
         _ => fs::set_permissions(path, fs::Permissions::from_mode(mode & 0o700)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Errno, ErrorKind, Space, classify_unsupported, space_in_bytes};
+
+    #[test]
+    fn only_the_codes_of_a_missing_feature_count_as_unsupported() {
+        let kind = |code: Errno| classify_unsupported(code.into()).kind();
+        assert_eq!([Errno::NOTSUP, Errno::OPNOTSUPP, Errno::NOSYS].map(kind), [ErrorKind::Unsupported; 3]);
+        assert_eq!(kind(Errno::WOULDBLOCK), ErrorKind::WouldBlock);
+        assert!(![Errno::NOLCK, Errno::IO].map(kind).contains(&ErrorKind::Unsupported));
+    }
+
+    #[test]
+    fn space_of_a_large_volume_does_not_wrap() {
+        const TIB: u64 = 1 << 40;
+        let space = space_in_bytes(20 * TIB / 4096, 17 * TIB / 4096, 4096);
+        assert_eq!(space, Space { total: 20 * TIB, available: 17 * TIB });
     }
 }
