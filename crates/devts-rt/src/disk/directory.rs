@@ -1,6 +1,7 @@
 //! Implements [`Disk`] for a real directory. What differs between operating systems is in [`os`].
 
 use super::{Disk, File, Lock, Space, os};
+use std::fmt::Display;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -85,7 +86,8 @@ impl Directory {
     fn file(&self, name: &str) -> io::Result<fs::File> {
         let mut options = os::private_file();
         options.read(true).write(true).create(true).truncate(false);
-        os::when_released(|| options.open(self.path.join(name)))
+        let path = self.path.join(name);
+        os::when_released(|| options.open(&path)).map_err(name_if_denied(path.display()))
     }
 }
 
@@ -109,38 +111,38 @@ impl Disk for Directory {
         // Not all systems use this error kind for a directory.
         os::when_released(|| fs::read(&path))
             .map_err(|error| if path.is_dir() { ErrorKind::IsADirectory.into() } else { error })
+            .map_err(name_if_denied(path.display()))
     }
 
     fn open_read_only(&self, name: &str) -> io::Result<Box<dyn File>> {
         let path = self.path.join(name);
-        match fs::metadata(&path)? {
-            found if found.is_file() => Ok(Box::new(os::when_released(|| fs::File::open(&path))?)),
-            found if found.is_dir() => Err(ErrorKind::IsADirectory.into()),
-            // Opening a named pipe would block until it has a writer.
-            _ => Err(io::Error::new(ErrorKind::InvalidInput, "not a regular file")),
-        }
+        Ok(Box::new(open_regular_file(&path).map_err(name_if_denied(path.display()))?))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        let entries = fs::read_dir(&self.path)?;
+        let entries = fs::read_dir(&self.path).map_err(name_if_denied(self.path.display()))?;
         let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
         Ok(os::without_removed(&self.path, names.collect::<io::Result<_>>()?))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        os::remove(&self.path.join(name))
+        let path = self.path.join(name);
+        os::remove(&path).map_err(name_if_denied(path.display()))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        os::rename(&self.path.join(from), &self.path.join(to))
+        let from = self.path.join(from);
+        let to = self.path.join(to);
+        os::rename(&from, &to).map_err(name_if_denied(format_args!("{} or {}", from.display(), to.display())))
     }
 
     fn sync(&self) -> io::Result<()> {
         let open = self.handle().upgrade();
-        match open {
+        let synced = match open {
             Some(handle) => os::sync_directory(&handle),
             None => sync_directory(&self.path),
-        }
+        };
+        synced.map_err(name_if_denied(self.path.display()))
     }
 
     fn lock(&self, name: &str) -> io::Result<Lock> {
@@ -161,6 +163,24 @@ impl Disk for Directory {
 
     fn make_private(&self, name: &str) -> io::Result<()> {
         os::make_private(&self.path.join(name))
+    }
+}
+
+/// Adds the path to a denial of access. The system's error names no file, and on Windows it may concern only
+/// one, which another program holds. Other errors stay as they are, because callers check their codes.
+fn name_if_denied(path: impl Display) -> impl FnOnce(io::Error) -> io::Error {
+    move |error| match error.kind() {
+        ErrorKind::PermissionDenied => io::Error::new(error.kind(), format!("cannot access {path}: {error}")),
+        _ => error,
+    }
+}
+
+fn open_regular_file(path: &Path) -> io::Result<fs::File> {
+    match fs::metadata(path)? {
+        found if found.is_file() => os::when_released(|| fs::File::open(path)),
+        found if found.is_dir() => Err(ErrorKind::IsADirectory.into()),
+        // Opening a named pipe would block until it has a writer.
+        _ => Err(io::Error::new(ErrorKind::InvalidInput, "not a regular file")),
     }
 }
 

@@ -54,6 +54,39 @@ fn name_of_a_removed_file_is_free_while_the_file_is_open() {
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn denied_operation_names_its_files() {
+    use std::os::unix::fs::PermissionsExt;
+    let (directory, disk) = disk();
+    drop(disk.open("old").unwrap());
+    let set_mode =
+        |mode| std::fs::set_permissions(directory.path(), PermissionsExt::from_mode(mode)).unwrap();
+    set_mode(0o000);
+    let denied = thread::spawn(move || {
+        // Permissions do not restrict root. This changes only the user of this thread, and fails for others.
+        _ = rustix::thread::set_thread_uid(rustix::thread::Uid::from_raw(65534));
+        [
+            (disk.open("old").map(drop), vec!["old"]),
+            (disk.open_read_only("old").map(drop), vec!["old"]),
+            (disk.read("old").map(drop), vec!["old"]),
+            (disk.lock("old").map(drop), vec!["old"]),
+            (disk.remove("old"), vec!["old"]),
+            (disk.rename("old", "new"), vec!["old", "new"]),
+            (disk.list().map(drop), vec![]),
+            (disk.sync(), vec![]),
+        ]
+    });
+    let denied = denied.join().unwrap();
+    set_mode(0o700);
+    for (result, names) in denied {
+        let error = result.unwrap_err();
+        assert_eq!(error.kind(), std::io::ErrorKind::PermissionDenied);
+        let paths = names.iter().map(|name| directory.path().join(name)).chain([directory.path().into()]);
+        paths.for_each(|path| assert!(error.to_string().contains(path.to_str().unwrap()), "{error}"));
+    }
+}
+
 #[cfg(windows)]
 mod virus_scanner {
     use super::*;

@@ -13,6 +13,14 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// The data directory of a process that runs alone, relative to the working directory.
 const LOCAL_DATA: &str = "devts-data";
+/// Where a service usually keeps its data on this system.
+const EXAMPLE_DATA: &str = if cfg!(windows) {
+    r"C:\ProgramData\my-service"
+} else if cfg!(target_os = "macos") {
+    "/usr/local/var/my-service"
+} else {
+    "/var/lib/my-service"
+};
 
 /// A directory that is removed when this value is dropped.
 #[derive(Debug)]
@@ -118,9 +126,9 @@ impl Process {
             return Ok(directory.clone());
         }
         if !state.settings.runs_alone() {
-            let mut problem = String::from(
+            let mut problem = format!(
                 "is not set: a process with seed addresses needs a directory that survives restarts, such as \
-                 /var/lib/my-service",
+                 {EXAMPLE_DATA}"
             );
             if state.settings.has_variables {
                 problem += &format!(". To run a single instance instead, unset {}", env::SEEDS);

@@ -163,6 +163,8 @@ fn path_needs_a_data_directory_in_a_cluster_and_stays_inside_it() {
     let clustered = process(&[("DEVTS_SEEDS", "a,b,c")]);
     let error = clustered.path("store").unwrap_err().to_string();
     assert!(error.starts_with("DEVTS_DATA is not set") && error.ends_with("unset DEVTS_SEEDS"), "{error}");
+    let (_, hint) = error.split_once("such as ").unwrap();
+    assert!(Path::new(hint).is_absolute(), "the example must be a path of this system: {error}");
     let clustered = clustered.with_data("data");
     assert_eq!(clustered.path("store").unwrap(), Path::new("data").join("store"));
     for name in ["", ".", "../store", "/store"] {
