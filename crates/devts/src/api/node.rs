@@ -60,6 +60,11 @@ pub trait Node: Sized + Send + 'static {
     ///
     /// A member's departure is reported after its last events have been handled, so the view may reflect it
     /// earlier.
+    ///
+    /// At a busy node, a departure can overtake the node's own closures, such as those of
+    /// [`NodeHandle::with`](crate::NodeHandle::with). A closure that assigns a job to a member may thus run
+    /// after this hook has cleaned up that member's jobs. It must first check that the member is still in the
+    /// view, with `cx.view().member(id)`. If it is, any departure is reported after the closure.
     fn peer(&mut self, event: PeerEvent, cx: &mut Context<Self>) -> impl Future<Output = ()> + Send {
         let _ = (event, cx);
         async {}
