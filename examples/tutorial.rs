@@ -1,6 +1,6 @@
 //! `tutorial`: the program that the tutorial builds. Players draw random scores, and every player learns the
 //! best score. The `DEVTS_*` variables of [`Process::from_env`] form the cluster.
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a first program has no logger")]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a first program prints its results")]
 
 use devts::{Context, Event, Node, Process, Result};
 use serde::{Deserialize, Serialize};
@@ -51,6 +51,7 @@ impl Player {
 }
 
 fn main() -> Result {
+    env_logger::init_from_env(env_logger::Env::default().default_filter_or("warn"));
     devts::block_on(async {
         let process = Process::from_env()?;
         let process = process.with_runtime(devts_example_runtime::announced()?);

@@ -17,7 +17,7 @@ sys.dont_write_bytecode = True
 sys.path.append(str(HERE.parent))
 from readme import PROGRAMS, ROOT, readme_programs
 
-LIBRARIES = {"axum", "devts", "devts_nodes", "devts_smol", "devts_store", "serde", "tokio", "tower_sessions"}
+LIBRARIES = {"axum", "devts", "devts_nodes", "devts_smol", "devts_store", "env_logger", "serde", "tokio", "tower_sessions"}
 BINARIES = {"devts", "devts-failover"}
 
 
