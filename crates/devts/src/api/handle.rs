@@ -206,8 +206,8 @@ impl<N: Send + 'static> NodeHandle<N> {
     /// call returns once the events emitted so far are persisted. To `.await` inside the closure, use
     /// [`call`](NodeHandle::call).
     ///
-    /// A member may leave or fail while the closure waits, and [`Node::peer`] may report that first. A closure
-    /// that refers to a member must check that it is still in the view.
+    /// A member may leave or fail while the closure waits, and the [`peer`](crate::Node::peer) hook may
+    /// report that first. A closure that refers to a member must check that it is still in the view.
     ///
     /// # Examples
     ///

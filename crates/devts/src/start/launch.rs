@@ -193,6 +193,15 @@ fn declare_handled(core: &Core, entries: &[Entry]) -> Vec<TypeEntry> {
     declared.types.fresh().to_vec()
 }
 
+/// The setting is a remedy for a false alarm, and is easily forgotten afterwards.
+fn warn_if_health_is_only_reported(core: &Core) {
+    if !core.joining.settings.enforces_health && core.kind != GUEST {
+        let text = "health is only reported (`DEVTS_HEALTH=report` or `enforce_health(false)`): a node \
+                    that is slow or hangs keeps its duties, and its instance stays in the load balancer";
+        core.log_line(Level::Warn, "devts::node", text);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use devts_proto::checksum::crc32c;
@@ -205,14 +214,5 @@ mod tests {
             let fast = ::crc32c::crc32c_append(::crc32c::crc32c_append(0, head), tail);
             assert_eq!(fast, crc32c(crc32c(0, head), tail));
         }
-    }
-}
-
-/// The setting is a remedy for a false alarm, and is easily forgotten afterwards.
-fn warn_if_health_is_only_reported(core: &Core) {
-    if !core.joining.settings.enforces_health && core.kind != GUEST {
-        let text = "health is only reported (`DEVTS_HEALTH=report` or `enforce_health(false)`): a node that is \
-                    slow or hangs keeps its duties, and its instance stays in the load balancer";
-        core.log_line(Level::Warn, "devts::node", text);
     }
 }

@@ -91,7 +91,8 @@ impl Timings {
         let blocks_calls = turn >= STALLS_AFTER && self.has_call_expired;
         // Nothing expires at a node that gets only events, or the closures of a small pool of workers.
         let is_turn_stuck = turn >= FAILS_AFTER;
-        // A lasting lag makes the node fail. A long turn may be intended, so it counts only if it blocks calls.
+        // A lasting lag makes the node fail. A long turn may be intended, so it counts only if it blocks
+        // calls.
         let lag = if blocks_calls { write.max(turn) } else { write };
         // The probation would otherwise end during the next write, before that one counts as stalled too.
         let is_disk_still_sick = state == State::Failed && write >= MAX_LAG;
