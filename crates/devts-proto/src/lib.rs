@@ -63,6 +63,8 @@ pub mod claim;
 pub mod codec;
 mod compat;
 pub mod config;
+#[doc(hidden)]
+pub mod emitter;
 pub mod engine;
 pub mod history;
 pub mod id;

@@ -379,6 +379,7 @@ impl Engine {
         if self.events.is_ignored(life) {
             link.push_hint(&Hint::Ignores(true));
         }
+        self.events.emitters.send(link);
         credit::initial_credit(&mut self.env, id);
         if needs_all {
             view_sync::send_view(&mut self.env, id);

@@ -34,6 +34,7 @@ pub use stats::{Feed, Lag, PeerStats, Queue, Tree, Unit, Way};
 
 use crate::claim::{Claim, TypeEntry, Vector};
 use crate::config::Config;
+use crate::emitter::Emitter;
 use crate::id::{Life, LinkId, NodeId};
 use crate::member::{Fact, Known, Loss};
 use crate::time::Instant;
@@ -105,7 +106,7 @@ impl Engine {
             info: me.info,
         };
         Engine {
-            events: EventDelivery::new(&config, me.life),
+            events: EventDelivery::new(now, &config, me.life),
             detector: Detector::new(now, &config),
             env: Env::new(now, config, claim, seed),
             clock: Clock::new(now),
@@ -216,6 +217,12 @@ impl Engine {
     pub fn is_forgotten(&self, origin: Life) -> bool {
         let age = self.events.recorded_age(&self.env, origin);
         age.is_some_and(|age| age >= self.env.config.forget_after * 2) && !self.env.members.is_alive(origin)
+    }
+
+    /// Returns the most complete summary that this node has of an origin's events.
+    #[doc(hidden)]
+    pub fn emitter(&self, origin: Life) -> Option<&Emitter> {
+        self.events.emitters.get(origin)
     }
 
     /// Returns the record of another current or former member.

@@ -262,6 +262,7 @@ fn on_hint(env: &mut Env, events: &mut EventDelivery, join: &mut Join, id: LinkI
         Hint::Ignores(ignores) => events.on_ignores(env, id, ignores),
         Hint::Skip { last } => events.on_skip(env, id, last),
         Hint::Predecessor { origin, last } => events.on_predecessor(env, origin, last),
+        Hint::Emitters(emitters) => events.emitters.learn(emitters),
         Hint::KeepData(nodes) => env.members.keep_data(nodes),
         Hint::Shape { of, shape } => {
             env.out.extend(link.active_peer().map(|by| Output::Shape { by, of, shape }));

@@ -3,9 +3,12 @@
 
 use super::Engine;
 use super::env::link::Link;
+use super::events::expired::Needs;
 use super::join::PartialWelcome;
 use crate::claim::{Claim, TypeEntry, Vector};
+use crate::emitter::Emitter;
 use crate::id::Life;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -164,5 +167,30 @@ impl Engine {
     /// Restores the type table of an origin.
     pub fn restore_types(&mut self, origin: Life, entries: Vec<TypeEntry>) {
         self.events.types.insert(origin, entries);
+    }
+
+    /// Returns the summaries of all origins. Pass these to [`Engine::restore_emitters`] after a restart.
+    #[doc(hidden)]
+    pub fn emitters(&self) -> Vec<Emitter> {
+        self.events.emitters.iter().cloned().collect()
+    }
+
+    /// Restores the summaries of origins.
+    #[doc(hidden)]
+    pub fn restore_emitters(&mut self, emitters: Vec<Emitter>) {
+        self.events.emitters.learn(emitters);
+    }
+
+    /// Makes the engine report a gap for an expired origin if `is_needed` accepts its summary, and if its events
+    /// may have followed the first process of this node, which had the boot number `first_boot`.
+    #[doc(hidden)]
+    pub fn set_needs(&mut self, first_boot: u64, is_needed: impl Fn(&Emitter) -> bool + Send + 'static) {
+        self.events.needs = Some(Needs { first_boot, is_needed: Box::new(is_needed) });
+    }
+
+    /// Returns whether, by [`Engine::set_needs`], this node needs the events of an expired origin up to `last`.
+    #[doc(hidden)]
+    pub fn needs_events(&self, origin: Life, last: u64) -> bool {
+        self.events.needs(origin, last)
     }
 }

@@ -93,6 +93,7 @@ types! {
     Ignores = 0xCB,
     Skip = 0xCC,
     Predecessor = 0xCD,
+    Emitters = 0xCE,
 }
 
 /// One protocol message on a link. Event and call payloads share the memory of the received bytes.

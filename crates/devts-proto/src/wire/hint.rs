@@ -11,6 +11,7 @@ use super::{lists, parts};
 use crate::checksum::Checksum;
 use crate::codec::{Reader, put_bytes, put_varint};
 use crate::config::{MAX_INFO_SHAPE, MAX_NAME, MAX_SHAPE};
+use crate::emitter::Emitter;
 use crate::id::{Life, NodeId};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -53,7 +54,7 @@ pub enum Hint {
     /// one frame.
     KeepData(Vec<NodeId>),
     /// The sender's positions in origins that departed more than `forget_after` ago, whose events it has
-    /// dropped. The list must fit into one frame.
+    /// dropped or has only heard of. The list must fit into one frame.
     Expired {
         /// Whether the sender has a state that contains these events.
         has_state: bool,
@@ -66,6 +67,9 @@ pub enum Hint {
     /// The last event of a terminated process, according to the next process of the same node. It precedes
     /// the first event types of that next process.
     Predecessor { origin: Life, last: u64 },
+    /// Summaries of what origins have emitted, which precede a `Welcome`. The list must fit into one frame.
+    #[doc(hidden)]
+    Emitters(Vec<Emitter>),
 }
 
 /// The result of dialling a node at its advertised address.
@@ -133,6 +137,9 @@ impl Hint {
                     parts::put_position(out, *origin, *last)
                 });
             }
+            Hint::Emitters(emitters) => {
+                put_frame(checksum, out, HintTag::Emitters, |out| Emitter::put_list(out, emitters));
+            }
         }
     }
 
@@ -169,6 +176,7 @@ impl Hint {
                 let (origin, last) = parts::position(&mut reader).ok()?;
                 Hint::Predecessor { origin, last }
             }
+            HintTag::Emitters => Hint::Emitters(Emitter::read_list(&mut reader).ok()?),
         };
         reader.end().ok().map(|()| hint)
     }

@@ -32,6 +32,7 @@ use buffer::Buffer;
 use deferral::DeferringTurns;
 use devts_proto::Life;
 use devts_proto::claim::TypeEntry;
+use devts_proto::emitter::Emitter;
 use futures_util::task::AtomicWaker;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -279,6 +280,7 @@ impl Log {
         self.add(|buffer| {
             buffer.end_records();
             buffer.ended.iter().for_each(|(origin, age)| repeated.ended(*origin, *age));
+            repeated.emitters(&buffer.emitters);
             (buffer.since_state, buffer.incomplete) = (repeated.bytes.len() + buffer.head_start(), false);
             buffer.cuts += 1;
             // The checkpoint deletes the type records of peers, so they have to be recorded again.
@@ -289,8 +291,10 @@ impl Log {
         });
     }
 
-    /// Sets, for each departed process, how long ago it left the cluster.
-    pub(crate) fn set_ended(&self, ended: Vec<(Life, Duration)>) {
-        lock(&self.buffer).ended = ended;
+    /// Sets how long ago each departed process left the cluster, and the summaries of all origins.
+    pub(crate) fn set_origins(&self, ended: Vec<(Life, Duration)>, emitters: Vec<Emitter>) {
+        let mut buffer = lock(&self.buffer);
+        buffer.ended = ended;
+        buffer.emitters = emitters;
     }
 }

@@ -13,6 +13,7 @@
 //! | 6: forgotten incarnation | origin (16), its position in the state (8) |
 //! | 7: reactions | origin (16), first and last sequence number (8 each), optional cause (24) |
 //! | 7: time | origin (16), the empty range from 1 to 0 (8 each), wall-clock time in milliseconds (8) |
+//! | 7: emitters | any origin (16), the empty range from 2 to 1 (8 each), a list of [`Emitter`] |
 //!
 //! An incarnation is one process of a node, and its *position* is the sequence number of its last event that
 //! the state covers. A *forgotten* incarnation has departed and is no longer tracked by any member, so later
@@ -25,7 +26,7 @@
 //!
 //! A *time* says when this node handled the events that follow in the same commit, or is 0 if that has no
 //! meaning for them. It shares the kind of reactions, because 0.1.2 refuses a journal with an unknown kind,
-//! but ignores an empty range of reactions.
+//! but ignores an empty range of reactions. The *emitters* share that kind so that 0.1.5 ignores them.
 //!
 //! A type entry consists of the version (2), the schema fingerprint (8), the codec (1) and the name (1 + n).
 //!
@@ -39,6 +40,8 @@
 use crate::event_set::EventSet;
 use bytes::{Buf, BufMut, Bytes};
 use devts_proto::claim::{EVENT_HEADER, TypeEntry, Vector, event_at};
+use devts_proto::codec::Reader;
+use devts_proto::emitter::Emitter;
 use devts_proto::sorted::SortedMap;
 use devts_proto::{Life, NodeId};
 use std::time::Duration;
@@ -68,6 +71,7 @@ pub(crate) enum Record {
     Forgotten { origin: Life, last: u64 },
     Reactions { origin: Life, first: u64, last: u64, to: Option<(Life, u64)> },
     Time(Option<Duration>),
+    Emitters(Vec<Emitter>),
     State(StoredState),
 }
 
@@ -182,6 +186,17 @@ impl Records {
         self.bytes.put_u64_le(millis);
     }
 
+    /// Appends the summaries of origins, unless there are none.
+    pub(crate) fn emitters(&mut self, emitters: &[Emitter]) {
+        let Some(first) = emitters.first() else { return };
+        let mut list = Vec::new();
+        Emitter::put_list(&mut list, emitters);
+        self.begin(REACTIONS, 32 + list.len(), first.origin);
+        self.bytes.put_u64_le(2);
+        self.bytes.put_u64_le(1);
+        self.bytes.extend_from_slice(&list);
+    }
+
     /// Appends a record of how long ago the process `origin` left the cluster.
     pub(crate) fn ended(&mut self, origin: Life, age: Duration) {
         self.begin(ENDED, 24, origin);
@@ -256,6 +271,9 @@ fn read(bytes: &mut Bytes) -> Option<Record> {
             if (first, last) == (1, 0) {
                 let millis = body.try_get_u64_le().ok().filter(|millis| *millis > 0);
                 return Some(Record::Time(millis.map(Duration::from_millis)));
+            }
+            if (first, last) == (2, 1) {
+                return Emitter::read_list(&mut Reader::new(body)).ok().map(Record::Emitters);
             }
             let to = (!body.is_empty()).then(|| Some((get_life(&mut body)?, body.try_get_u64_le().ok()?)));
             Record::Reactions { origin, first, last, to: to.flatten() }

@@ -4,6 +4,8 @@
 use super::record::{Record, Run, StoredState, TypeTables, next};
 use super::{DataError, Found};
 use crate::event_set::{EventSet, Gap, Gaps};
+use devts_proto::claim::Vector;
+use devts_proto::emitter::Emitter;
 use devts_proto::sorted::SortedMap;
 use devts_proto::{Life, NodeId};
 use std::time::Duration;
@@ -24,6 +26,8 @@ pub(crate) struct Recovered {
     pub(crate) ages: SortedMap<Life, Duration>,
     /// The event types of all origins, including departed ones that the cluster no longer tracks.
     pub(crate) types: TypeTables,
+    /// The summaries of the origins, as of shortly before the last checkpoint.
+    pub(crate) emitters: Vec<Emitter>,
     /// The total size of the records, in bytes.
     pub(crate) len: usize,
     /// Whether this process has created the directory.
@@ -53,6 +57,23 @@ impl Recovered {
     /// Returns the highest boot number of this node's previous processes.
     pub(crate) fn last_boot(&self, node: NodeId) -> u64 {
         self.types.keys().filter(|life| life.node == node).map(|life| life.boot).max().unwrap_or(0)
+    }
+
+    /// Returns the lowest boot number of this node's previous processes.
+    pub(crate) fn first_boot(&self, node: NodeId) -> Option<u64> {
+        let lives = self.event_set.origins().chain(self.types.keys().copied());
+        lives.filter(|life| life.node == node).map(|life| life.boot).min()
+    }
+
+    /// Summarizes the events that `emitters` may not cover: those in the journal, and those of the process of
+    /// `node` that has stored the state. They were emitted by `time`, which is in microseconds.
+    pub(crate) fn later_emitters(&self, node: NodeId, time: u64) -> Vec<Emitter> {
+        let storing = self.state.iter().flat_map(|state| &state.types);
+        let storing = storing.filter(|(origin, types)| origin.node == node && !types.is_empty());
+        let mut positions: Vector = self.events.iter().map(|run| (run.origin, run.last())).collect();
+        positions.extend(storing.map(|(origin, _)| (*origin, self.event_set.last(*origin))));
+        let summarize = |(origin, last)| Emitter::from_table(origin, last, time, self.types.get(&origin)?);
+        positions.into_iter().filter_map(summarize).collect()
     }
 
     /// Returns the event types of the origins that the cluster still tracks.
@@ -135,6 +156,7 @@ impl Reader {
             }
             Record::Ended { origin, age } => _ = found.ages.insert(origin, age),
             Record::Forgotten { origin, last } => found.event_set.forget(origin, last),
+            Record::Emitters(emitters) => found.emitters = emitters,
             Record::Time(time) => self.time = time,
             Record::State(state) => self.state(state),
         }

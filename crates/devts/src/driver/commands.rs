@@ -191,6 +191,7 @@ impl Driver {
         self.engine.refuse_requests();
         self.announce_availability(Availability::Stopping, now);
         self.end_all();
+        self.note_origins(now);
         self.items.push_back(Item::Stopping);
     }
 

@@ -16,6 +16,7 @@ mod commands;
 pub(crate) mod descriptors;
 pub(crate) mod dial;
 mod duplicates;
+pub(crate) mod earlier_events;
 mod ends;
 mod hello;
 mod isolation;
@@ -87,7 +88,7 @@ const ROUNDS: usize = 16;
 /// longer than this.
 const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often the time since each departed process left is passed to the journal.
+/// How often the summaries of the origins and the ages of departed ones are passed to the journal.
 const ENDED_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The state of the driver task.
@@ -322,19 +323,21 @@ impl Driver {
         self.watch_health(now);
         self.watch_isolation(now);
         self.log_survivors(now);
-        self.note_ended(now);
+        if now >= self.ended_noted + ENDED_INTERVAL {
+            self.note_origins(now);
+        }
         self.report_usage();
         self.report_excess_requests();
         self.core.log_repeated();
     }
 
-    /// Tells the journal how long ago each departed process left. Their events are retained for a limited
-    /// time, and this keeps a restart from resetting that time.
-    fn note_ended(&mut self, now: Instant) {
-        if let Some(log) = self.core.log.as_ref().filter(|_| now >= self.ended_noted + ENDED_INTERVAL) {
-            log.set_ended(self.engine.ended().collect());
-            self.ended_noted = now;
+    /// Passes to the journal what its next checkpoint has to keep about the origins: their summaries, and how
+    /// long ago each departed one left. A restart would otherwise reset the time for which events are retained.
+    fn note_origins(&mut self, now: Instant) {
+        if let Some(log) = &self.core.log {
+            log.set_origins(self.engine.ended().collect(), self.engine.emitters());
         }
+        self.ended_noted = now;
     }
 
     // ---- Shutdown ----

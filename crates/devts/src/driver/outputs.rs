@@ -168,8 +168,7 @@ impl Driver {
             }
             Output::StateGiven { from, ask: request_id, vector, state } => {
                 self.core.awaited.received_snapshot();
-                let forgotten =
-                    vector.keys().copied().filter(|origin| self.engine.is_forgotten(*origin)).collect();
+                let forgotten = self.forgotten_origins(&vector);
                 self.items.push_back(Item::SnapshotReceived { from, request_id, vector, forgotten, state });
             }
             Output::StateRefused { from, ask: request_id, why } => {
@@ -258,6 +257,7 @@ impl Driver {
         origins.for_each(|origin| _ = self.review_origin(origin));
         self.awaits_dial_back = true;
         self.name_watcher.start(&self.core);
+        self.note_origins(now);
         let join = Box::new(self.join_point(now));
         self.items.push_back(Item::Joined { life, donors, join });
         self.items.extend(self.duplicate_id.take().map(Item::Peer));

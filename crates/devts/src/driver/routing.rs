@@ -211,6 +211,7 @@ impl Driver {
         let claim = self.engine.known_of(origin.node).map(|known| &known.claim);
         KindTag::in_table(self.engine.types_of(origin))
             .or_else(|| self.core.origins.kind(origin))
+            .or_else(|| self.engine.emitter(origin).map(|emitter| KindTag::from_fingerprint(emitter.kind)))
             .or_else(|| claim.filter(|claim| claim.life == origin).map(|claim| tag(&claim.kind)))
     }
 

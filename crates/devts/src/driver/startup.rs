@@ -51,22 +51,10 @@ impl Driver {
             self.start_wait(Goal::Replay(target.clone()), Instant::NEVER);
         }
         let baseline = self.engine.vector();
-        let state_existed = self.state_existed(&baseline);
-        JoinPoint { baseline, target, state_existed, was_away: self.engine.was_away(), is_needed_as_donor }
-    }
-
-    /// Returns whether, as far as the members know, another node of this kind has ever had a state.
-    ///
-    /// A node with a data directory also assumes so if the cluster has events from a node whose membership
-    /// record is gone, and whose kind is therefore unknown. Otherwise this node's empty state could overwrite
-    /// what other nodes have on disk.
-    fn state_existed(&self, baseline: &Vector) -> bool {
-        let kind = &self.engine.me().kind;
-        let is_forgotten = |(origin, last): (&Life, &u64)| {
-            *last > 0 && self.engine.known_of(origin.node).is_none() && !self.core.origins.is_ignored(*origin)
-        };
-        self.engine.known().any(|known| known.claim.ready && known.claim.kind == *kind)
-            || (self.core.log.is_some() && baseline.iter().any(is_forgotten))
+        let needed = self.needed_origins(&baseline);
+        let earlier_state = self.earlier_state(&baseline, &needed);
+        let was_away = self.engine.was_away();
+        JoinPoint { baseline, needed, target, earlier_state, was_away, is_needed_as_donor }
     }
 
     pub(super) fn start_exchange(&mut self, now: Instant) {

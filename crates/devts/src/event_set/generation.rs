@@ -47,10 +47,10 @@ impl EventSet {
         Generation { replaced, merged: Some(last(MERGED)).filter(|merged| *merged > replaced).unwrap_or(0) }
     }
 
-    /// Returns the boot numbers of the processes that the set knows of.
-    pub(crate) fn boot_numbers(&self) -> impl Iterator<Item = u64> {
+    /// Returns the processes that the set knows of.
+    pub(crate) fn origins(&self) -> impl Iterator<Item = Life> {
         let origins = self.listed.keys().copied().chain(self.forgotten.in_order().map(|(origin, _)| origin));
-        origins.filter(|origin| !Generation::is_marker(*origin)).map(|origin| origin.boot)
+        origins.filter(|origin| !Generation::is_marker(*origin))
     }
 
     /// Returns the generation to adopt after merging `donor`, if this state has data that the donor is

@@ -3,8 +3,8 @@
 //! The name travels as part of the kind. Everything that is limited to one kind, such as state transfer, the
 //! ownership of keys and the check of a data directory, therefore separates named nodes too.
 
-use crate::message::definitions::KIND;
 use devts_proto::claim::TypeEntry;
+use devts_proto::emitter::ABOUT_ORIGIN;
 
 const SEPARATOR: char = '#';
 
@@ -67,12 +67,17 @@ impl KindTag {
 
     pub(crate) fn to_entry(self) -> TypeEntry {
         let shape = u64::from(self.base) << 32 | u64::from(self.kind);
-        TypeEntry { name: "-".into(), version: u16::MAX, shape, codec: KIND }
+        TypeEntry { name: "-".into(), version: u16::MAX, shape, codec: ABOUT_ORIGIN }
     }
 
     /// Reads the tag from a type table. The tables of 0.1.0 have none.
     pub(crate) fn in_table(types: &[TypeEntry]) -> Option<KindTag> {
-        let entry = types.first().filter(|entry| entry.codec == KIND)?;
-        Some(KindTag { kind: entry.shape as u32, base: (entry.shape >> 32) as u32 })
+        let entry = types.first().filter(|entry| entry.codec == ABOUT_ORIGIN)?;
+        Some(KindTag::from_fingerprint(entry.shape))
+    }
+
+    /// Reads the tag from the fingerprint of its table entry.
+    pub(crate) fn from_fingerprint(fingerprint: u64) -> KindTag {
+        KindTag { kind: fingerprint as u32, base: (fingerprint >> 32) as u32 }
     }
 }

@@ -63,7 +63,8 @@ impl Origins {
         route
     }
 
-    fn route_for(&self, kind: KindTag, is_followed: bool) -> Route {
+    /// Like [`Self::classify`], but records nothing.
+    pub(crate) fn route_for(&self, kind: KindTag, is_followed: bool) -> Route {
         // A guest is a tool that an operator runs, and what it emits is meant for whichever node handles it.
         let is_guest = |kind: KindTag| kind.is_same_kind(KindTag::unnamed(GUEST));
         if kind.is_same_kind(self.own) || is_guest(kind) {

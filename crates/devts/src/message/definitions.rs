@@ -5,6 +5,7 @@ use crate::message::event::{Event, schema_of};
 use devts_codec::encode::{Cbor, Codec, Postcard, codec_id, has_field_names};
 use devts_codec::schema::{self, Check, Fingerprint, RoundTripFn, Schema, TableReader, decodes_to_same};
 use devts_proto::claim::TypeEntry;
+use devts_proto::emitter::{ABOUT_ORIGIN, emitted_marker};
 use devts_proto::sorted::SortedSet;
 use std::any::TypeId;
 
@@ -50,6 +51,8 @@ pub(crate) struct Types {
     /// The name, version and wire id of each type that has no Rust type, such as `Named` events.
     named: Vec<(&'static str, u16, u16)>,
     names: Vec<String>,
+    /// For each wire id, whether this node has emitted that type.
+    emitted: Vec<bool>,
     /// The [background](Event::BACKGROUND) types that this node has sent.
     background: SortedSet<TypeId>,
     /// The name and version of each type for which decoding has failed at least once.
@@ -123,7 +126,7 @@ impl Types {
 
     /// Starts the table with the entry that identifies the node's kind.
     pub(crate) fn start_with_kind(&mut self, entry: TypeEntry) {
-        debug_assert!(self.names.is_empty() && entry.codec == KIND);
+        debug_assert!(self.names.is_empty() && entry.codec == ABOUT_ORIGIN);
         self.push(entry);
     }
 
@@ -131,6 +134,18 @@ impl Types {
     /// added so far.
     pub(crate) fn end_handled(&mut self) {
         self.push(TypeEntry { name: "-".into(), version: u16::MAX, shape: 0, codec: HANDLED });
+    }
+
+    #[inline]
+    pub(crate) fn has_emitted(&self, id: u16) -> bool {
+        self.emitted[usize::from(id)]
+    }
+
+    /// Appends the marker which says that this node emits a type. Returns it, unless the table is full.
+    pub(crate) fn set_emitted(&mut self, id: u16) -> Option<TypeEntry> {
+        self.emitted[usize::from(id)] = true;
+        let marker = emitted_marker(id);
+        self.push(marker.clone()).map(|_| marker)
     }
 
     /// Records that an event of this type could not be decoded. Returns the [`UNDECODABLE`] marker for the
@@ -153,6 +168,7 @@ impl Types {
     fn push(&mut self, entry: TypeEntry) -> Option<u16> {
         let id = u16::try_from(self.names.len()).ok().filter(|id| *id < u16::MAX)?;
         self.names.push(entry.name.clone());
+        self.emitted.push(false);
         self.fresh.push(entry);
         Some(id)
     }
@@ -188,8 +204,6 @@ const HANDLED: u8 = 252;
 /// A pseudo codec id. A table entry with this id records that the node failed to decode an event. The entry
 /// holds the event's name, and the event's version in place of the fingerprint.
 const UNDECODABLE: u8 = 251;
-/// A pseudo codec id. A table entry with this id identifies the node's kind: see `members::kind::KindTag`.
-pub(crate) const KIND: u8 = 250;
 
 /// Returns the table entries that describe an event type to peers and in the journal. The last entry is the
 /// type itself.
@@ -200,7 +214,7 @@ pub(crate) fn entries(ty: &EventType) -> Vec<TypeEntry> {
 /// Feeds the next table entry to `reader`. Returns the fingerprint, or `None` if the entry does not describe
 /// a type.
 pub(crate) fn next_type(reader: &mut TableReader, entry: &TypeEntry) -> Option<Fingerprint> {
-    if matches!(entry.codec, HANDLED | UNDECODABLE | KIND) { None } else { reader.read_entry(entry) }
+    if matches!(entry.codec, HANDLED | UNDECODABLE | ABOUT_ORIGIN) { None } else { reader.read_entry(entry) }
 }
 
 /// Iterates over the types in a table, with their fingerprints.

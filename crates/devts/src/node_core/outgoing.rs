@@ -239,6 +239,9 @@ impl Core {
         to_self: bool,
         caller: Caller<'_>,
     ) -> Result<(bool, u64), Refused> {
+        if !outbox.types.has_emitted(ty) {
+            self.mark_emitted(outbox, ty);
+        }
         let (is_first, number, encoded) = outbox.emit(ty, event, to_self, caller)?;
         if let Some(log) = &self.log {
             let turn = turn::current(self);
@@ -252,6 +255,13 @@ impl Core {
             self.mailbox.push_own_event(number, encoded);
         }
         Ok((is_first, number))
+    }
+
+    /// Marks a type as emitted in the type table, which peers receive ahead of the event.
+    #[cold]
+    #[inline(never)]
+    fn mark_emitted(&self, outbox: &mut Outbox, ty: u16) {
+        outbox.types.set_emitted(ty).into_iter().for_each(|marker| self.add_own_types(vec![marker]));
     }
 
     /// Calls `queue` for each event that carries the trace context of the next message. The context is

@@ -14,6 +14,7 @@ use crate::unread::UnreadRank;
 use bytes::Bytes;
 use devts_proto::claim::{TypeEntry, Vector};
 use devts_proto::engine::StateRefusal;
+use devts_proto::sorted::SortedSet;
 use devts_proto::{Instant, Life, NodeId, RequestId};
 use futures_util::task::AtomicWaker;
 use std::any::Any;
@@ -58,17 +59,30 @@ pub(crate) struct RequestToSelf {
 pub(crate) struct JoinPoint {
     /// The events emitted before the join that are not sent to this node. Cleared when the join completes.
     pub(crate) baseline: Vector,
+    /// The origins in `baseline` whose events this node may handle or follow.
+    pub(crate) needed: SortedSet<Life>,
     /// The sponsor's positions in the origins that are not ignored, if this node fetches the events up to
     /// them. `baseline` then ends where those events start.
     pub(crate) target: Option<Vector>,
-    /// Whether any node of this kind has ever had a state. If so, and this node cannot obtain a snapshot, the
-    /// events before the join are recorded as a gap.
-    pub(crate) state_existed: bool,
+    pub(crate) earlier_state: EarlierState,
     /// Whether this node was offline for so long that other processes may have emitted events, left, and been
     /// dropped from the cluster's version vectors in the meantime. `baseline` does not list such events.
     pub(crate) was_away: bool,
     /// Whether the sponsor is missing events that this node can supply only in a snapshot.
     pub(crate) is_needed_as_donor: bool,
+}
+
+/// Whether a node of the joiner's kind has had a state. That decides which events before the join are a gap, if
+/// the joiner cannot obtain a snapshot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum EarlierState {
+    /// The joiner is the first node of its kind, or takes no snapshots. No event is a gap.
+    #[default]
+    None,
+    /// The members cannot rule it out. The events that the joiner needs are a gap.
+    Possible,
+    /// All events are a gap, which also protects the changes of that state that no event has made.
+    Assumed,
 }
 
 /// An item for dispatch.

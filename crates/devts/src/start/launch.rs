@@ -9,6 +9,7 @@ use crate::dispatch::Dispatch;
 use crate::dispatch::any_node::NewNode;
 use crate::driver::Driver;
 use crate::driver::accept::accept;
+use crate::driver::earlier_events::needs_events_of;
 use crate::driver::port::{Endpoint, Port, Registration};
 use crate::members::announcement::Announcement;
 use crate::members::info::Published;
@@ -92,6 +93,7 @@ pub(super) fn launch(
     if stored.as_ref().is_some_and(prefers_events) {
         engine.prefer_missed_events();
     }
+    declare_needs(&mut engine, core.clone(), stored.as_ref());
     core.add_own_types(own_types);
     if options.port.as_ref().is_none_or(|port| port.endpoint().is_none()) {
         core.log_line(Level::Info, "devts", format_args!("cluster port {address}"));
@@ -200,6 +202,13 @@ fn warn_if_health_is_only_reported(core: &Core) {
                     that is slow or hangs keeps its duties, and its instance stays in the load balancer";
         core.log_line(Level::Warn, "devts::node", text);
     }
+}
+
+/// Lets the engine decide whether this node has missed the events of an emitter that has expired.
+fn declare_needs(engine: &mut Engine, core: Arc<Core>, stored: Option<&Recovered>) {
+    let me = engine.me().life;
+    let first_boot = stored.and_then(|stored| stored.first_boot(me.node)).unwrap_or(me.boot);
+    engine.set_needs(first_boot, move |emitter| needs_events_of(&core, emitter));
 }
 
 #[cfg(test)]

@@ -111,9 +111,12 @@ pub(super) fn resume(engine: &mut Engine, origins: &Origins, stored: &mut Recove
             origins.classify(*origin, kind, false);
         }
     }
+    let me = engine.me().life;
+    engine.restore_emitters(std::mem::take(&mut stored.emitters));
+    engine.restore_emitters(stored.later_emitters(me.node, me.boot));
     restore(engine, stored);
     let log = Log::after(stored);
-    log.set_ended(engine.ended().collect());
+    log.set_origins(engine.ended().collect(), engine.emitters());
     Arc::new(log)
 }
 
@@ -158,7 +161,11 @@ fn restore(engine: &mut Engine, stored: &mut Recovered) {
     engine.restore(&positions);
     stored.event_set.forgotten.in_order().for_each(|(origin, last)| engine.restore_forgotten(origin, last));
     stored.ages.iter().for_each(|(origin, age)| engine.restore_age(*origin, *age));
-    stored.listed_types().into_iter().for_each(|(origin, types)| engine.restore_types(origin, types));
+    // The journal can still have events of a forgotten origin, and a peer may request them before they are dropped.
+    let origins = engine.vector();
+    for (origin, types) in stored.types.iter().filter(|(origin, _)| origins.contains_key(origin)) {
+        engine.restore_types(*origin, types.clone());
+    }
 }
 
 #[cfg(test)]

@@ -191,6 +191,7 @@ impl EventDelivery {
         }
         let origin = env.links.get(&id).and_then(Link::active_peer);
         if let Some(origin) = origin.filter(|origin| self.is_ignored(*origin)) {
+            self.summarize(env.now, origin, last);
             self.skip_ignored(env, origin, last);
             // Handling zero duplicates just acknowledges the current position.
             self.on_duplicate(env, id, origin, 0);

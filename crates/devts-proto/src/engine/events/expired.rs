@@ -3,15 +3,18 @@
 //!
 //! A node that was offline for days, or that founded its own cluster, may have missed events of such origins.
 //! Each link therefore carries these positions once, and the receiver reports a gap for the events that it
-//! has missed.
+//! has missed. It may never have heard of such an origin, and then decides by its [summary](super::emitters).
 
 use super::EventDelivery;
+use crate::emitter::Emitter;
 use crate::engine::env::Env;
 use crate::engine::env::link::Link;
 use crate::history::LAST_SEQUENCE;
 use crate::id::{Life, LinkId};
 use crate::wire::Hint;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::fmt;
 use core::time::Duration;
 
 /// Delay before the positions are sent on a new link. The delay lets repairs start first, and avoids sending
@@ -23,6 +26,19 @@ const PER_FRAME: usize = 256;
 /// Maximum number of origins with missed events that are stored per link. One gap is enough to trigger a
 /// snapshot transfer, and the snapshot covers the other origins.
 const MAX_MISSED: usize = 1024;
+
+/// Which events of expired origins a node needs.
+pub(crate) struct Needs {
+    /// The boot number of the node's first process. The node has skipped the events before that on purpose.
+    pub(crate) first_boot: u64,
+    pub(crate) is_needed: Box<dyn Fn(&Emitter) -> bool + Send>,
+}
+
+impl fmt::Debug for Needs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Needs").field("first_boot", &self.first_boot).finish_non_exhaustive()
+    }
+}
 
 impl EventDelivery {
     /// Sends the positions of expired and forgotten origins on the links that have not carried them yet.
@@ -36,16 +52,27 @@ impl EventDelivery {
         let is_expired = |(origin, last): &(Life, u64)| *last > 0 && self.is_expired(env, *origin);
         let listed = self.history.vector().into_iter().filter(is_expired);
         let expired: Vec<(Life, u64)> = listed.chain(self.forgotten.in_order().rev()).collect();
+        let heard_of = self.only_heard_of(env);
         for link in env.links.values_mut().filter(|link| is_due(link)) {
             link.flow.sent_expired = true;
-            for positions in expired.chunks(PER_FRAME) {
-                link.push_hint(&Hint::Expired {
-                    has_state: self.takes_states,
-                    positions: positions.to_vec(),
-                });
-                link.request_write(&mut env.out);
+            for (has_state, positions) in [(self.takes_states, &expired), (false, &heard_of)] {
+                for positions in positions.chunks(PER_FRAME) {
+                    link.push_hint(&Hint::Expired { has_state, positions: positions.to_vec() });
+                    link.request_write(&mut env.out);
+                }
             }
         }
+    }
+
+    /// Returns the positions that this node knows only from summaries, because the members had forgotten their
+    /// origins when it joined. Such an origin need not count as expired here: a returning node may have brought
+    /// its earlier events back.
+    fn only_heard_of(&self, env: &Env) -> Vec<(Life, u64)> {
+        let old = self.emitters.older_than(env.now, env.config.forget_after);
+        let positions = old.map(|emitter| (emitter.origin, emitter.last));
+        positions
+            .filter(|(origin, last)| *last > self.last_known(*origin) && !env.members.is_alive(*origin))
+            .collect()
     }
 
     /// Handles the peer's positions in expired origins, and stores those that show that this node has missed
@@ -60,9 +87,8 @@ impl EventDelivery {
         let me = env.members.me();
         let peer = env.links.get(&id).and_then(|link| env.members.get(link.active_peer()?.node));
         let is_donor = has_state && self.takes_states && peer.is_some_and(|peer| peer.claim.kind == me.kind);
-        // The events of an unknown origin may have been emitted before this node joined. They matter only if
-        // a snapshot from this peer would contain them.
-        positions.retain(|(origin, _)| *origin != me.life && (is_donor || self.last_known(*origin) > 0));
+        // A snapshot from a donor also supplies the events from before this node's first join.
+        positions.retain(|(origin, last)| *origin != me.life && (is_donor || self.needs(*origin, *last)));
         positions.retain(self.is_missed());
         if let Some(link) = env.links.get_mut(&id) {
             positions.truncate(MAX_MISSED - link.flow.missed.len());
@@ -70,10 +96,17 @@ impl EventDelivery {
         }
     }
 
-    /// Reports a gap for one origin whose missed events can no longer arrive.
-    ///
-    /// Only one gap is reported per call, because the snapshot that the gap triggers usually covers the other
-    /// origins.
+    /// Returns whether this node should have handled some of the events of an expired origin up to `last`.
+    pub(crate) fn needs(&self, origin: Life, last: u64) -> bool {
+        let is_known = self.last_known(origin) > 0;
+        let Some(Needs { first_boot, is_needed }) = &self.needs else { return is_known };
+        let emitter = self.emitters.get(origin);
+        let emitted_at = emitter.map_or(0, |emitter| emitter.time).max(origin.boot);
+        let is_unneeded = emitter.is_some_and(|emitter| emitter.last >= last && !is_needed(emitter));
+        (is_known || emitted_at > *first_boot) && !is_unneeded
+    }
+
+    /// Reports a gap for each origin whose missed events can no longer arrive.
     pub(crate) fn report_missed(&mut self, env: &mut Env) {
         let is_missed = self.is_missed();
         env.links.values_mut().for_each(move |link| link.flow.missed.retain(&is_missed));
@@ -81,11 +114,15 @@ impl EventDelivery {
         if self.takes_states && !env.members.me().ready {
             return;
         }
-        let may_arrive = |origin: &Life| env.members.is_alive(*origin) || self.repairs.contains_key(origin);
-        let next =
-            env.links.values().flat_map(|link| &link.flow.missed).find(|(origin, _)| !may_arrive(origin));
-        let Some(&(origin, last)) = next else { return };
-        self.skip_as_gap(env, origin, self.last_known(origin) + 1, last);
+        let missed: Vec<(Life, u64)> =
+            env.links.values().flat_map(|link| &link.flow.missed).copied().collect();
+        for (origin, last) in missed {
+            let may_arrive = env.members.is_alive(origin) || self.repairs.contains_key(&origin);
+            let known = self.last_known(origin);
+            if !may_arrive && known < last {
+                self.skip_as_gap(env, origin, known + 1, last);
+            }
+        }
     }
 
     /// Returns a predicate that takes an origin and a peer's position in it, and tests whether this node has

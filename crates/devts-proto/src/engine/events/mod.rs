@@ -9,6 +9,7 @@ pub(super) mod ages;
 pub(super) mod bystanders;
 pub(super) mod checksums;
 pub(super) mod credit;
+pub(super) mod emitters;
 pub(super) mod expired;
 mod forwarding;
 pub(super) mod open_streams;
@@ -38,6 +39,8 @@ use alloc::vec::Vec;
 use bystanders::{Ignored, Skips};
 use bytes::Bytes;
 use checksums::ChecksumCache;
+use emitters::Emitters;
+use expired::Needs;
 use open_streams::OpenStreams;
 use repair::Repair;
 use topology::topology;
@@ -56,6 +59,9 @@ pub(super) struct EventDelivery {
     pub(super) departed: SortedMap<Life, Instant>,
     /// The final positions of origins that have been removed from the history.
     pub(super) forgotten: Forgotten,
+    pub(super) emitters: Emitters,
+    /// Which events of expired origins this node needs. Without it, those of the origins that it knows.
+    pub(super) needs: Option<Needs>,
     /// This node restores snapshots. See [`crate::Engine::take_states`].
     pub(super) takes_states: bool,
     /// How long ago processes departed, as reported by peers. An entry is kept until the position or
@@ -77,13 +83,15 @@ pub(super) struct EventDelivery {
 }
 
 impl EventDelivery {
-    pub(super) fn new(config: &Config, me: Life) -> EventDelivery {
+    pub(super) fn new(now: Instant, config: &Config, me: Life) -> EventDelivery {
         EventDelivery {
             history: History::new(me, config.history, MAX_MESSAGE),
             checksums: ChecksumCache::default(),
             types: Table::default(),
             departed: SortedMap::new(),
             forgotten: Forgotten::default(),
+            emitters: Emitters::new(now, me),
+            needs: None,
             takes_states: false,
             received_ages: SortedMap::new(),
             ignored: SortedMap::new(),
@@ -186,6 +194,7 @@ impl EventDelivery {
         }
         env.counters.events_delivered += u64::from(count);
         env.out.push_back(Output::Events { origin, first, count, events, via });
+        self.summarize(env.now, origin, first + u64::from(count) - 1);
         self.forwards_events |= self.tree.on_new_events(env, &self.history, id, origin, first);
         if self.forwards_events && request_event_writes(env, origin) {
             self.tree.track_receivers(env, origin);

@@ -19,7 +19,7 @@ fn run(count: u32, len: usize) -> Vec<u8> {
 fn start(others: u64) -> (Env, EventDelivery) {
     let config = Config { history: 1 << 20, ..Config::default() };
     let env = Env::linked_to(others, config);
-    let events = EventDelivery::new(&env.config, env.own_life());
+    let events = EventDelivery::new(env.now, &env.config, env.own_life());
     (env, events)
 }
 

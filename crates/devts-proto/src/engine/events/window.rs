@@ -129,6 +129,7 @@ impl EventDelivery {
         // Acknowledgements free whole batches, so a partly acknowledged batch still counts in full.
         self.window.batches.push_back((last, self.window.total));
         let me = env.own_life();
+        self.summarize(env.now, me, last);
         // Links read the events from the history through their cursors, so they only need to be woken.
         request_event_writes(env, me);
         self.update_window(env);

@@ -135,7 +135,12 @@ impl Dispatch {
         // The wall clock orders this restore after those that only an absent replica knows of.
         let wall = u64::try_from(self.core.runtime.wall().as_micros()).unwrap_or(0);
         // Even if that clock is behind, the number must exceed those of all known processes and restores.
-        let known = self.event_set.boot_numbers().chain([current.replaced, current.merged]).max();
+        let known = self
+            .event_set
+            .origins()
+            .map(|origin| origin.boot)
+            .chain([current.replaced, current.merged])
+            .max();
         let number = wall.max(known.unwrap_or(0).saturating_add(1));
         if keeps_data {
             self.event_set.raise_generation(Generation { merged: number, ..current });

@@ -120,7 +120,7 @@ impl Dispatch {
 
     /// Records how old the state is, before the events of a returning replica can make it look older.
     pub(in crate::dispatch) fn note_age_of_state(&mut self) {
-        let oldest_boot = self.local_events().boot_numbers().min();
+        let oldest_boot = self.local_events().origins().map(|origin| origin.boot).min();
         let generations = &mut self.transfer.generations;
         generations.oldest_boot = generations.oldest_boot.or(oldest_boot);
     }

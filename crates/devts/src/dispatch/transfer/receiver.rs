@@ -16,7 +16,7 @@ use crate::members::member::Member;
 use crate::members::views::View;
 use crate::node_core::join_error::JoinError;
 use crate::queues::command::Command;
-use crate::queues::mailbox::{Item, JoinPoint};
+use crate::queues::mailbox::{EarlierState, Item, JoinPoint};
 use crate::queues::outbox::Gate;
 use crate::sync::lock;
 use devts_proto::engine::StateRefusal;
@@ -42,7 +42,11 @@ impl Dispatch {
         let forgotten = self.event_set.forgotten.in_order();
         let forgotten = forgotten.filter(|(origin, last)| baseline.get(origin) < Some(last));
         self.core.monitor.joined(life, &baseline.clone().into_iter().chain(forgotten).collect());
-        join.state_existed = self.has_state() || (join.state_existed && self.hooks.restore);
+        if self.has_state() {
+            join.earlier_state = EarlierState::Assumed;
+        } else if !self.hooks.restore {
+            join.earlier_state = EarlierState::None;
+        }
         self.transfer.join = join;
         if self.has_state() {
             self.note_age_of_state();
@@ -144,6 +148,7 @@ impl Dispatch {
     pub(in crate::dispatch) async fn advance(&mut self) {
         let view = self.core.views.view();
         let Some(mut search) = self.transfer.search.take() else { return };
+        self.note_departed_donors(&view, &search);
         self.update_donors(&view, &mut search);
         if let Some(mismatch) = self.transfer.candidates.remove_mismatched(&view, &mut search.donors) {
             search.mismatch = mismatch;
@@ -152,7 +157,9 @@ impl Dispatch {
         search.requests.retain(|_, (requested, _)| donors.iter().any(|donor| donor.node == *requested));
         let ready = |donor: NodeId| view.member(donor).is_some_and(|member| member.ready);
         let any_ready = search.donors.iter().any(|donor| ready(donor.node));
-        self.transfer.join.state_existed |= any_ready;
+        if any_ready {
+            self.transfer.join.earlier_state = EarlierState::Assumed;
+        }
         let mut next = search.untried(ready);
         match search.pending_donor() {
             // Keep waiting for the pending request, unless its donor is still joining and a ready one is
@@ -172,6 +179,17 @@ impl Dispatch {
         let Some(donor) = next else { return self.no_donor_left(search).await };
         self.request_state(donor, &mut search);
         self.transfer.search = Some(search);
+    }
+
+    /// A donor that has departed without a response may have had a state, even if it was not ready: it may have
+    /// stepped aside.
+    fn note_departed_donors(&mut self, view: &View, search: &Search) {
+        let has_departed =
+            |donor: &Life| view.member(donor.node).is_none_or(|member| member.life() != *donor);
+        if search.donors.iter().any(has_departed) {
+            let earlier_state = &mut self.transfer.join.earlier_state;
+            *earlier_state = EarlierState::Possible.max(*earlier_state);
+        }
     }
 
     /// Retries later, merges the donors' states, or ends the search without a snapshot.
@@ -319,6 +337,7 @@ impl Dispatch {
     pub(super) async fn finish(&mut self, purpose: Purpose, restored: bool) {
         self.transfer.search = None;
         self.core.awaited.end();
+        let is_first_start = !self.has_state();
         let skipped = purpose == Purpose::Join && self.skip_events_before_join(restored);
         let merged = std::mem::take(&mut self.transfer.has_unstored_merge);
         if restored {
@@ -334,8 +353,10 @@ impl Dispatch {
             Purpose::Join => {
                 self.enter().await;
                 if self.joined {
-                    if skipped {
-                        self.checkpoint(); // recovery would otherwise stop at the hole left by the skipped events
+                    // Recovery would stop at the hole that skipped events leave. And without any record, the next
+                    // process would take itself for the first, and skip what it has missed.
+                    if skipped || is_first_start {
+                        self.checkpoint();
                     }
                     self.report_state_gaps(self.event_set.gaps.iter().collect()).await;
                 }
@@ -363,7 +384,8 @@ impl Dispatch {
     }
 
     /// Skips the events that were emitted before the join, because they will never arrive. They are recorded
-    /// as gaps if the cluster had a state but no member supplied it. Returns whether any events were skipped.
+    /// as gaps if the cluster may have had a state, but no member supplied it. Returns whether any events were
+    /// skipped.
     fn skip_events_before_join(&mut self, restored: bool) -> bool {
         let gaps: Vec<Gap> = self.missed_events().collect();
         for (origin, last) in std::mem::take(&mut self.transfer.join.baseline) {
@@ -373,7 +395,15 @@ impl Dispatch {
         }
         for gap in &gaps {
             self.advance_to(gap.origin, gap.last);
-            if self.transfer.join.state_existed && !restored {
+            let is_needed = self.transfer.join.needed.contains(&gap.origin);
+            let is_missed = match self.transfer.join.earlier_state {
+                // A donor need not cover expired origins, and may not have noticed yet that it has missed them.
+                _ if restored => is_needed,
+                EarlierState::None => false,
+                EarlierState::Possible => is_needed,
+                EarlierState::Assumed => true,
+            };
+            if is_missed {
                 self.add_gap(*gap);
             }
         }

@@ -1,0 +1,96 @@
+//! Decides which events are a gap, among those that precede a join or whose emitter has expired.
+//!
+//! The first node of a kind skips the events before its join, and its state counts as containing them. An
+//! earlier node of that kind would trust this when it returns. It would restore the state, lose the effects that
+//! it had, and report no gap for those that it has missed. The events are therefore a gap unless the members can
+//! rule out an earlier node.
+
+use super::Driver;
+use crate::members::kind::KindTag;
+use crate::members::origins::Route;
+use crate::node_core::Core;
+use crate::queues::mailbox::EarlierState;
+use devts_proto::Life;
+use devts_proto::claim::Vector;
+use devts_proto::emitter::Emitter;
+use devts_proto::member::{Known, State};
+use devts_proto::sorted::SortedSet;
+use std::time::Duration;
+
+/// Returns whether a node would have handled or followed one of the events of an emitter.
+pub(crate) fn needs_events_of(core: &Core, emitter: &Emitter) -> bool {
+    let is_followed = core.subscribers.follows(|name| emitter.may_have_emitted(name));
+    match core.origins.route_for(KindTag::from_fingerprint(emitter.kind), is_followed) {
+        Route::Nowhere => false,
+        _ => is_followed || core.handled.iter().any(|handled| emitter.may_have_emitted(&handled.name)),
+    }
+}
+
+impl Driver {
+    /// Returns the origins in `baseline` that may have emitted an event that this node needs.
+    pub(super) fn needed_origins(&self, baseline: &Vector) -> SortedSet<Life> {
+        let is_needed = |(origin, last): &(&Life, &u64)| {
+            let emitter = self.engine.emitter(**origin).filter(|emitter| emitter.last >= **last);
+            **last > 0
+                && !self.core.origins.is_ignored(**origin)
+                && emitter.is_none_or(|emitter| needs_events_of(&self.core, emitter))
+        };
+        baseline.iter().filter(is_needed).map(|(origin, _)| *origin).collect()
+    }
+
+    /// Returns the origins of a snapshot that dispatch can forget at once, without reporting their gaps. It
+    /// forgets those that this node needs when the engine does.
+    pub(super) fn forgotten_origins(&self, snapshot: &Vector) -> Vec<Life> {
+        let is_irrelevant = |(origin, last): &(&Life, &u64)| {
+            self.engine.is_forgotten(**origin) && !self.engine.needs_events(**origin, **last)
+        };
+        snapshot.iter().filter(is_irrelevant).map(|(origin, _)| *origin).collect()
+    }
+
+    /// Returns what the members know about a state of this node's kind from before its join.
+    pub(super) fn earlier_state(&self, baseline: &Vector, needed: &SortedSet<Life>) -> EarlierState {
+        // The kind of a node whose membership record is gone may have been this one. Its state may even have
+        // changed without an event, and only a gap keeps that on its disk.
+        let is_forgotten = |(origin, last): (&Life, &u64)| {
+            *last > 0 && self.engine.known_of(origin.node).is_none() && !self.core.origins.is_ignored(*origin)
+        };
+        if self.known_replicas().any(|known| known.claim.ready)
+            || (self.core.log.is_some() && baseline.iter().any(is_forgotten))
+        {
+            return EarlierState::Assumed;
+        }
+        // A node that has stepped aside is not ready. As long as it is a member, the joiner waits for it.
+        let has_departed = |known: &Known| known.state != State::Alive;
+        let is_replica = |origin: &Life| {
+            self.core.origins.kind(*origin).is_some_and(|kind| kind.is_same_kind(self.core.origins.own()))
+        };
+        let has_predecessor = !self.engine.was_away();
+        if has_predecessor
+            || self.known_replicas().any(has_departed)
+            || needed.iter().any(is_replica)
+            || self.may_have_forgotten_nodes(baseline)
+        {
+            EarlierState::Possible
+        } else {
+            EarlierState::None
+        }
+    }
+
+    /// Returns the other current and former members of this node's kind.
+    fn known_replicas(&self) -> impl Iterator<Item = &Known> {
+        self.engine.known().filter(|known| known.claim.kind == self.engine.me().kind)
+    }
+
+    /// Returns whether the cluster is older than its members' memory. They forget a node after `forget_after`,
+    /// and when they all restart. Boot numbers are wall-clock times.
+    fn may_have_forgotten_nodes(&self, baseline: &Vector) -> bool {
+        let Some(oldest_member) = self.engine.known().map(|known| known.claim.life.boot).min() else {
+            return false;
+        };
+        let emitters = self.engine.emitters().into_iter().map(|emitter| emitter.origin);
+        let has_older_process =
+            emitters.chain(baseline.keys().copied()).any(|life| life.boot < oldest_member);
+        let age = self.core.runtime.wall().saturating_sub(Duration::from_micros(oldest_member));
+        has_older_process || age > self.core.config.engine.forget_after
+    }
+}
