@@ -29,6 +29,8 @@ mod false_reports;
 mod feeds;
 mod following_changes;
 mod foreign_connections;
+#[path = "../../../devts-store/src/from_seeds.rs"]
+mod from_seeds;
 mod fuzzed;
 mod hangs;
 mod healing;
@@ -38,6 +40,7 @@ mod journal;
 mod kept_ids;
 mod large_states;
 mod long_absence;
+mod losses;
 mod lost_states;
 mod macros;
 mod messages_to_self;
