@@ -809,6 +809,10 @@ TESTED = [
      "self.announced = None;", "",
      "a subscriber does not learn that a restore has undone commands",
      "-p devts-store --test it restore_is_reported_as_a_lag"),
+    ("old-copy-hides-events", f"{STORE}/server/life_cycle.rs",
+     "} else if is_rolled_back {", "} else if is_rolled_back && false {",
+     "a subscriber misses the commands that reuse the indexes of a rolled-back Raft log",
+     "-p devts-store --test it rollback_of_the_store_under_a_running_node_is_reported_as_a_lag"),
 ]
 
 # Not found by any test yet.

@@ -69,13 +69,14 @@ impl<M: Machine> StoreHandle<M> {
     /// restart. The stream yields [`Lagged`](devts::FeedItem::Lagged) wherever events are missing, and then
     /// continues:
     ///
-    /// - when this node catches up from a snapshot, after a restore or a recovery, and if an event could not
-    ///   be created. The count is then 1, however many events are missing;
+    /// - when this node catches up from a snapshot or has lost its Raft log, after a restore or a recovery,
+    ///   and if an event could not be created. The count is then 1, however many events are missing;
     /// - when the subscriber is 16 MiB behind, which the events of one batch of commands can also cause if
     ///   they are far larger than those commands. A command never waits for a subscriber;
     /// - when the subscriber is among the slowest, and this node's subscribers are 32 MiB behind in total.
     ///
-    /// To rebuild a copy of the state after `Lagged`, subscribe again.
+    /// After `Lagged`, the stream may continue at a lower index and repeat events, if the node has lost its
+    /// Raft log or the store was restored or recovered. To rebuild a copy of the state, subscribe again.
     ///
     /// The stream is silent while this node is cut off, which [`StoreHandle::watch_leader`] reports. It ends
     /// when the node stops, when another store supersedes this one, and when the server of a stopping

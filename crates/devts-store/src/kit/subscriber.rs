@@ -1,4 +1,4 @@
-//! Subscribes to the events of a node, and checks that they follow its state without a repeat or a silent
+//! Subscribes to the events of a node, and checks that they follow its state without a silent repeat or
 //! gap.
 
 use super::machine::{Checked, Produced, Run, Testbed};
@@ -40,7 +40,7 @@ async fn check_feed(mut version: usize, mut feed: Feed<Announced<Produced>>, tes
             continue;
         };
         for &Produced(next) in &*events {
-            if next <= version || (next > version + 1 && !has_lagged) {
+            if next != version + 1 && !has_lagged {
                 let found = format!("the event of command number {next} follows command number {version}");
                 return Err(Rule::ANNOUNCED.broken(found));
             }

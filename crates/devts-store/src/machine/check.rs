@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 ///
 /// - After each command, every node has the same state, reply, events and pending timers as a reference
 ///   instance, even across restarts. So no timer is lost, and none fires twice.
-/// - A node passes the events of a command to its subscribers at most once, and omits none without `Lagged`.
+/// - A node neither omits nor repeats the events of a command without sending `Lagged` to its subscribers.
 /// - Each command is applied at most once, and never after an error that says it was not applied.
 /// - A command or read that starts after another one has completed is ordered after it.
 /// - The commands of one node are applied in the order of their calls, unless one has waited for an upgrade
@@ -239,7 +239,7 @@ impl<M: Machine> Verifier for Check<M> {
 /// A subscriber to all events of one node.
 struct Subscriber<M: Machine> {
     check: Check<M>,
-    /// The last command for which it has got events or `Lagged`.
+    /// The command after which its next events must continue.
     received: u64,
 }
 
@@ -255,7 +255,7 @@ impl<M: Machine> Audit for Subscriber<M> {
     }
 
     fn on_lagged(&mut self, index: u64) {
-        self.received = self.received.max(index); // `Lagged` excuses no repeat
+        self.received = index;
     }
 }
 

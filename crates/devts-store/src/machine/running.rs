@@ -187,6 +187,7 @@ impl RunningMachine {
     pub(crate) fn forget_history(&mut self) {
         self.observed_index = 0;
         self.observers.on_history_replaced();
+        self.announcer.forget_history();
     }
 
     /// Runs an applied log entry on the state machine, if it is a command. Fails if this binary cannot apply

@@ -79,6 +79,8 @@ pub(super) struct Common {
     pub(super) transfer: Weak<Transfer>,
     pub(super) note_writer: NoteWriter,
     pub(super) departure: Departure,
+    /// The index up to which the Raft log was committed and durable when the disk failed, until it is reopened.
+    pub(super) index_before_failure: u64,
 
     // What the node has measured and reported.
     pub(super) lateness: Lateness,
@@ -113,6 +115,7 @@ impl Common {
             transfer: Weak::new(),
             note_writer,
             departure: Departure::default(),
+            index_before_failure: 0,
             lateness: Lateness::default(),
             latencies: Latencies::default(),
             clocks: Clocks::default(),
@@ -121,7 +124,7 @@ impl Common {
         }
     }
 
-    /// Forgets what refers to the indexes of the previous store.
+    /// Forgets what refers to the indexes of the previous Raft log.
     pub(super) fn forget_history(&mut self) {
         self.watchers.reset();
         self.host.forget_history();

@@ -92,8 +92,16 @@ impl Server {
         let Opened { journal, contents, remembered, notes, found_backup, .. } = opened;
         let contents = contents?;
         let mut known = self.leave_phase(cx);
+        let end_of_log = match &contents {
+            Contents::Replica { replica, .. } => replica.last().index,
+            Contents::Nothing | Contents::Backup { .. } => 0,
+        };
+        let is_rolled_back = end_of_log < std::mem::take(&mut self.common.index_before_failure);
         if known.me != journal.identity().disk {
             known = self.start_over(journal.identity().disk, notes, cx);
+        } else if is_rolled_back {
+            // If the disks of the peers are old copies too, other commands will get the missing indexes.
+            self.common.forget_history();
         }
         known.rollback.on_reopened(matches!(contents, Contents::Replica { .. }));
         self.common.replacement.found = found_backup;
@@ -188,6 +196,9 @@ impl Server {
             Fault::Disk(error) => {
                 let text = format!("the store's disk failed, reopening it: {error}");
                 log_line(cx, Level::Error, LOG_TARGET, text);
+                if let Some(member) = self.phase.member() {
+                    self.common.index_before_failure = member.reports.durable().index;
+                }
                 self.close(Closure::Failed, cx);
                 self.reopen_after(REOPEN_DELAY, cx);
             }

@@ -1,7 +1,7 @@
 //! `Announcer`: passes the events of each command to the feeds once, and reports every gap.
 //!
 //! A node does not apply each command exactly once. After a disk error it replays some, and a snapshot lets
-//! it leave some out.
+//! it leave some out. If it loses its Raft log, the next one may have other commands at the same indexes.
 
 use super::collector::{Announcement, Collected, Collector};
 use super::feeds::Feeds;
@@ -16,7 +16,7 @@ const LOG_TARGET: &str = "devts_nodes::store::machine::events";
 /// Sees what a subscriber to all events would see.
 pub(crate) trait Audit: Send {
     fn on_events(&mut self, index: u64);
-    /// The subscriber has received `Lagged` instead of the events up to this index.
+    /// The subscriber has received `Lagged`, and continues after this index.
     fn on_lagged(&mut self, index: u64);
 }
 
@@ -25,11 +25,9 @@ pub(crate) trait Audit: Send {
 pub(crate) struct Announcer {
     feeds: Arc<Feeds>,
     /// Invariant: for each command up to this index, subscribers have got its events or a `Lagged`. So a new
-    /// subscriber must not start from an earlier state. It is `None` until the state machine has a state of
-    /// the present store.
+    /// subscriber must not start from an earlier state. It is `None` until the state machine has a state that
+    /// belongs to the present Raft log.
     announced: Option<u64>,
-    /// The store whose indexes `announced` counts.
-    store_id: Option<u64>,
     pub(crate) audit: Option<Box<dyn Audit>>,
 }
 
@@ -51,7 +49,7 @@ impl Announcer {
         (!self.feeds.is_empty()).then(|| Collector::for_subscribers(self.feeds.clone()))
     }
 
-    /// Returns whether the subscribers follow the present store yet. Until then, events are discarded.
+    /// Returns whether the subscribers follow the present Raft log yet. Until then, events are discarded.
     pub(crate) fn has_history(&self) -> bool {
         self.announced.is_some()
     }
@@ -82,15 +80,13 @@ impl Announcer {
         }
     }
 
-    /// Called before the state machine loads a state of the store `store_id`.
+    /// Makes the next state start with `Lagged`, whatever its index.
     ///
-    /// A different store may reuse indexes, so this resets `announced`. For the same store it is kept: a node
-    /// that has lost its disk fetches commands again, and must not repeat their events. That assumes that the
-    /// store has not been rolled back to old copies of its volumes, which keep its id.
-    pub(crate) fn follow(&mut self, store_id: u64) {
-        if self.store_id.replace(store_id) != Some(store_id) {
-            self.announced = None;
-        }
+    /// The id of a store does not show whether its indexes still mean the same, because old copies of its
+    /// volumes have that id too. Events may therefore repeat, which is better than a silent gap. `Lagged`
+    /// waits for the state, so that a subscriber can start over as soon as it gets that item.
+    pub(crate) fn forget_history(&mut self) {
+        self.announced = None;
     }
 
     fn send_after(&mut self, announced: u64, announcements: &[Announcement], node: &Cluster) {

@@ -138,14 +138,13 @@ impl Host {
 
     /// Continues with the commands of a map that was read from the disk or from a snapshot.
     pub(super) fn on_map_replaced(&mut self, replica: &Replica, machine: &mut RunningMachine, now: Duration) {
-        machine.announcer.follow(replica.store_id());
         match &mut self.0 {
             Kind::None | Kind::Memory => machine.announcer.catch_up_to(replica.map().machine.last()),
             Kind::Disk(worker) => worker.rebuild_backlog(replica, now),
         }
     }
 
-    /// Called when the disk has got a new id, whose Raft log may be that of another store.
+    /// Called when the Raft log was replaced, possibly by that of another store.
     pub(super) fn forget_history(&mut self) {
         if let Some(worker) = self.disk_mut() {
             worker.forget_history();

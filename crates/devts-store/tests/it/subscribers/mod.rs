@@ -13,7 +13,7 @@ use devts::{Event, Result};
 use devts_nodes::backup::Backups;
 use devts_store::{At, Check, Machine, OnDisk, Store, StoreError, StoreHandle};
 use futures_util::FutureExt;
-use futures_util::future::{join, join_all};
+use futures_util::future::{join, join_all, try_join_all};
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -34,7 +34,7 @@ with_both_kinds!(
     subscriber_gets_the_matching_events_of_each_later_command_before_its_reply,
     subscribers_that_start_during_commands_miss_none,
     events_are_not_repeated_after_a_disk_error,
-    events_are_not_repeated_after_the_loss_of_the_raft_log,
+    loss_of_the_raft_log_is_reported_as_a_lag,
     #[ignore = "slow"]
     snapshot_is_reported_as_a_lag,
     restore_is_reported_as_a_lag,
@@ -117,31 +117,87 @@ async fn events_are_not_repeated_after_a_disk_error<K: Kind>(
     Ok(())
 }
 
-/// The node fetches the state from its peers, whose disk machines are behind its own.
-async fn events_are_not_repeated_after_the_loss_of_the_raft_log<K: Kind>(
-    world: &World,
-    hosts: &[sim::Machine],
-) -> Result {
+/// The names and the contents of the files of a disk.
+type Image = Vec<(String, Vec<u8>)>;
+
+fn image_of(host: &sim::Machine) -> Result<Image> {
+    let disk = host.disk();
+    let read = |name: String| Ok((name.clone(), devts::rt::File::read(&disk.open(&name)?)?));
+    disk.list().into_iter().map(read).collect()
+}
+
+fn put_back(host: &sim::Machine, image: &Image) -> Result {
+    let disk = host.disk();
+    disk.list().iter().try_for_each(|name| disk.remove(name))?;
+    for (name, contents) in image {
+        let file = disk.open(name)?;
+        file.write_at(0, contents)?;
+        file.sync()?;
+    }
+    Ok(())
+}
+
+/// Replaces the disk of a running node, which notices that after its next write.
+fn swap_disk(host: &sim::Machine, image: &Image) -> Result {
+    put_back(host, image)?;
+    host.disk().fail_next_sync();
+    Ok(())
+}
+
+async fn loss_of_the_raft_log_is_reported_as_a_lag<K: Kind>(world: &World, hosts: &[sim::Machine]) -> Result {
     let nodes = Instance::<K>::start_three(hosts).await?;
-    nodes[1].store.apply(Append::to(&[""])).await?;
     nodes[1].store.take_leadership().await?;
     let (_, mut feed) = nodes[0].subscribe("").await?;
-    nodes[1..].iter().for_each(|node| node.files.is_full.set(true));
-    let mut indexes = vec![nodes[0].store.apply(Append::to(&[""])).await?];
+    let before = nodes[0].store.apply(Append::to(&[""])).await?;
 
     let old_id = nodes[0].store.disk_id().await?;
-    let disk = hosts[0].disk();
-    disk.list().iter().try_for_each(|name| disk.remove(name))?;
-    disk.fail_next_sync();
+    swap_disk(&hosts[0], &Image::new())?;
     _ = nodes[1].store.put("key", "meets the error").await;
     world.sleep(10 * SECOND).await;
     assert_ne!(nodes[0].store.disk_id().await?, old_id);
 
-    nodes[1..].iter().for_each(|node| node.files.is_full.set(false));
-    world.sleep(10 * SECOND).await;
-    indexes.push(nodes[0].store.apply(Append::to(&[""])).await?);
-    assert_eq!(Vec::from_iter(queued(&mut feed).into_iter().flatten()), indexes);
+    let after = nodes[0].store.apply(Append::to(&[""])).await?;
+    let items = queued(&mut feed);
+    assert!(items.starts_with(&[Some(before), None]) && items.ends_with(&[Some(after)]), "{items:?}");
     Ok(())
+}
+
+/// The store keeps its id, and gives new commands the indexes of those that the subscriber has seen.
+#[test]
+fn rollback_of_the_store_under_a_running_node_is_reported_as_a_lag() {
+    for keeps_disk_id in [false, true] {
+        with_hosts(1, async |world, hosts| {
+            let nodes = Instance::<Chain>::start_three(hosts).await?;
+            nodes[1].store.take_leadership().await?;
+            world.sleep(SECOND).await;
+            let mut images = hosts[..3].iter().map(image_of).collect::<Result<Vec<_>>>()?;
+            if !keeps_disk_id {
+                images[0].clear();
+            }
+            for _ in 0..20 {
+                nodes[0].store.apply(Append::to(&[""])).await?;
+            }
+            let (_, mut feed) = nodes[0].subscribe("").await?;
+
+            swap_disk(&hosts[0], &images[0])?;
+            nodes[1].store.put("key", "meets the error").await?;
+            world.sleep(SECOND / 5).await;
+            for (host, image) in hosts[1..].iter().zip(&images[1..]) {
+                world.apply(&Fault::power_off(host.id()))?;
+                put_back(host, image)?;
+            }
+            world.sleep(10 * SECOND).await;
+            let restart =
+                async |host: &sim::Machine| Instance::<Chain>::start(&host.start(), Files::default()).await;
+            let peers = try_join_all(hosts[1..3].iter().map(restart)).await?;
+            world.sleep(30 * SECOND).await;
+
+            let index = peers[0].store.apply(Append::to(&[""])).await?;
+            world.sleep(SECOND).await;
+            assert_eq!(queued(&mut feed), [None, Some(index)], "keeps its disk id: {keeps_disk_id}");
+            Ok(())
+        });
+    }
 }
 
 async fn snapshot_is_reported_as_a_lag<K: Kind>(world: &World, hosts: &[sim::Machine]) -> Result {

@@ -1,9 +1,10 @@
-//! Subscribers on every node, while random seeds draw crashes, disk errors, snapshots and restores.
+//! Subscribers on every node, while random seeds draw crashes, disk errors, lost disks, snapshots and restores.
 //!
 //! The property: each event continues the chain of its subscriber, unless `Lagged` has come before it. No
-//! index ever repeats, and every subscriber finally gets the last command.
+//! index repeats, except at a `Lagged` after a lost disk. Every subscriber finally gets the last command.
 
 use super::chain::{Append, Chain, Files, Instance, Kind, Links};
+use super::{Image, swap_disk};
 use crate::from_seeds::from_seeds;
 use crate::hosts::{SECOND, with_hosts};
 use devts::sim::host::Rng;
@@ -22,6 +23,8 @@ const STEPS: usize = 6;
 struct Tally {
     events: u64,
     lags: u64,
+    /// Whether a node has lost its disk with the current random seed.
+    has_lost_disk: bool,
     violations: Vec<String>,
 }
 
@@ -40,7 +43,8 @@ async fn check_feed(mut feed: Links, last: &Shared<u64>, count: u64, tally: &Sha
                 let is_linked = announced.events[0].previous == seen || has_lagged;
                 tally.with(|tally| {
                     tally.events += 1;
-                    if !is_linked || announced.index <= seen || announced.events.len() != 1 {
+                    let is_ordered = announced.index > seen || (has_lagged && tally.has_lost_disk);
+                    if !is_linked || !is_ordered || announced.events.len() != 1 {
                         tally.violations.push(format!("{announced:?} follows {seen}"));
                     }
                 });
@@ -103,7 +107,7 @@ impl<K: Kind> Run<'_, K> {
 
     async fn inject_fault(&mut self) -> Result {
         let node = self.rng.below(3) as usize;
-        match self.rng.below(7) {
+        match self.rng.below(8) {
             0 => self.cut_power(&[node]).await?,
             1 => self.cut_power(&[0, 1, 2]).await?,
             2 => self.hosts[node].disk().fail_next_sync(),
@@ -114,6 +118,7 @@ impl<K: Kind> Run<'_, K> {
                 self.nodes[node].instance.files.is_full.set(false);
             }
             4 | 5 => self.leave_behind(node).await?,
+            6 => self.lose_disk(node).await?,
             _ => {
                 self.settle().await?;
                 let backups = Backups::new(self.nodes[node].instance.store.node());
@@ -140,6 +145,15 @@ impl<K: Kind> Run<'_, K> {
             self.nodes[*node] = Busy::new(instance, &mut self.rng, &self.tally);
         }
         Ok(())
+    }
+
+    /// Empties the disk of a running node, and gives the store the time to replace that voter.
+    async fn lose_disk(&self, node: usize) -> Result {
+        self.settle().await?;
+        self.tally.with(|tally| tally.has_lost_disk = true);
+        swap_disk(&self.hosts[node], &Image::new())?;
+        self.world.sleep(10 * SECOND).await;
+        self.settle().await
     }
 
     /// Cuts off a node until it probably needs a snapshot. Its disk may fail while it catches up.
@@ -174,6 +188,7 @@ fn search<K: Kind>(command: &str) {
     let seeds = from_seeds(command, |seed| {
         with_hosts(seed, async |world, hosts| {
             let mut rng = Rng::new(seed);
+            tally.with(|tally| tally.has_lost_disk = false);
             let instances = Instance::<K>::start_three(hosts).await?;
             instances[0].store.apply(Append::to(&[""])).await?;
             let backup = Backups::new(instances[0].store.node()).take().await?;
