@@ -15,6 +15,7 @@ use crate::support::logging::log_line;
 use devts::__private::Setting;
 use devts::__private::health::State;
 use log::Level;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::availability";
@@ -60,7 +61,7 @@ impl Member {
         let has_zones = present.iter().any(|disk| members.zone(*disk).is_some());
         let problem = self
             .oversized_command(common, cx.now())
-            .or_else(|| self.shortfall(working.len(), &broken, present.len(), cx))
+            .or_else(|| self.shortfall(working.len(), &broken, &present, cx))
             .or_else(|| self.volume.problem().map(String::from))
             .or_else(|| self.misplaced_vote(has_zones, cx));
         // Without a quorum, this node is the stray one, and its shortfall mentions the other store.
@@ -72,13 +73,19 @@ impl Member {
         }
     }
 
-    /// Describes why the store survives fewer failures than it should. `present` counts the voters and
-    /// spares.
-    fn shortfall(&self, working: usize, broken: &[DiskId], present: usize, cx: &Cx) -> Option<String> {
+    /// Describes why the store survives fewer failures than it should. `present` has the voters and
+    /// spares that are running.
+    fn shortfall(
+        &self,
+        working: usize,
+        broken: &[DiskId],
+        present: &BTreeSet<DiskId>,
+        cx: &Cx,
+    ) -> Option<String> {
         let voters = working + broken.len();
         let tolerated = working.checked_sub(quorum_of(voters));
         // An operator who runs a second instance expects the store to survive one failure.
-        let is_single = present.max(cx.expected()) == 1;
+        let is_single = present.len().max(cx.expected()) == 1;
         let intended_voters = if is_single { 1 } else { cx.expected().max(MIN_RESILIENT) };
         let intended = (intended_voters - 1) / 2;
         let effect = match tolerated {
@@ -89,20 +96,35 @@ impl Member {
                 format!("it survives only {tolerated} of the {intended} failures that it should")
             }
         };
-        let broken = broken.iter().map(|disk| self.name(*disk, cx)).collect::<Vec<_>>().join(" and ");
+        let names = self.names(broken, cx);
         let remedy = match tolerated {
-            None if self.known.members.knows_backup() => "A restore or a recovery is not complete".into(),
+            _ if !broken.is_empty() && self.known.members.knows_backup() => {
+                "A restore or a recovery is not complete".into()
+            }
             None if self.known.members.knows_other_store(self.replica.founders()) => format!(
                 "The instance at {} sees nodes of another store, so check its seeds. If they are right, restart or \
-                 repair {broken}, or run `devts store recover`",
+                 repair {names}, or run `devts store recover`",
                 cx.address()
             ),
-            None => format!("Restart or repair {broken}. If their disks are lost, run `devts store recover`"),
-            Some(_) if !broken.is_empty() => format!("Restart, repair or replace {broken}"),
-            Some(_) if present < intended_voters => format!("Run at least {intended_voters} instances"),
+            None => format!("Restart or repair {names}. If their disks are lost, run `devts store recover`"),
+            Some(_) if !broken.is_empty() => self.remedy_with_quorum(broken, present, cx),
+            Some(_) if present.len() < intended_voters => format!("Run at least {intended_voters} instances"),
             Some(_) => "Wait for the new instances to become voters".into(),
         };
         Some(format!("{working} of {voters} voters work, so {effect}. {remedy}"))
+    }
+
+    /// Says what to do about the voters that do not work. Replacing one that is only behind, such as during a
+    /// compaction of its storage engine, would discard a good replica and prolong the shortfall.
+    fn remedy_with_quorum(&self, broken: &[DiskId], present: &BTreeSet<DiskId>, cx: &Cx) -> String {
+        let is_lost = |disk: &DiskId| !present.contains(disk) || self.state_of(*disk, cx) == State::Failed;
+        let (lost, behind): (Vec<DiskId>, Vec<DiskId>) = broken.iter().copied().partition(is_lost);
+        let replace =
+            (!lost.is_empty()).then(|| format!("Restart, repair or replace {}", self.names(&lost, cx)));
+        let wait = behind.into_iter().map(|disk| {
+            format!("The replica of {} is behind, and may catch up: see its log", self.name(disk, cx))
+        });
+        Vec::from_iter(replace.into_iter().chain(wait)).join(". ")
     }
 
     /// Describes the peers whose store has not superseded this one. This store keeps serving, or one stray
@@ -139,6 +161,10 @@ impl Member {
             }
         })?;
         Some(format!("{} {problem}", self.name(voter, cx)))
+    }
+
+    fn names(&self, disks: &[DiskId], cx: &Cx) -> String {
+        Vec::from_iter(disks.iter().map(|disk| self.name(*disk, cx))).join(" and ")
     }
 
     fn name(&self, disk: DiskId, cx: &Cx) -> String {

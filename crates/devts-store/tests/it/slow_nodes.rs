@@ -300,3 +300,24 @@ fn noisy_disk_and_busy_processors_cause_no_move_and_no_failed_probe() {
         Ok(())
     });
 }
+
+#[test]
+fn status_advises_to_replace_a_replica_only_once_it_has_failed() {
+    with_hosts(1, async |world, hosts| {
+        let (nodes, leader) = start(world, &hosts[..3]).await?;
+        let hung = (leader + 1) % 3;
+        nodes[hung].before("apply", hang_once(&hosts[hung], 100));
+        balance(world, &[&nodes[leader]], 12).await;
+        for node in &nodes {
+            let problem = node.problem().await.unwrap();
+            assert!(
+                problem.contains("is behind, and may catch up") && !problem.contains("replace"),
+                "{problem}"
+            );
+        }
+        balance(world, &[&nodes[leader]], 65).await;
+        let problem = nodes[leader].problem().await.unwrap();
+        assert!(problem.contains("Restart, repair or replace node"), "{problem}");
+        Ok(())
+    });
+}

@@ -117,6 +117,8 @@ fn instances_that_an_interrupted_restore_has_affected_leave_the_load_balancer() 
                     node.assert_cannot_serve("must be repeated");
                 } else {
                     node.process.ready()?;
+                    let problem = node.problem().await.unwrap();
+                    assert!(problem.ends_with("A restore or a recovery is not complete"), "{problem}");
                 }
             }
             client.replace(&backup).await?;
