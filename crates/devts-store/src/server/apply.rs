@@ -91,7 +91,9 @@ impl Member {
         }
         if common.host.applies_in_turns() && replica.map().machine.last() > last_command {
             common.machine.callers.on_machine_delayed(slice.pause);
-            common.record_work(count, cx.now() - started);
+            let ended = cx.now();
+            common.record_work(count, ended - started);
+            self.health.on_turn_applied(started..ended);
         }
         Ok(())
     }

@@ -321,3 +321,20 @@ fn status_advises_to_replace_a_replica_only_once_it_has_failed() {
         Ok(())
     });
 }
+
+/// The pause interrupts a batch, which is still in progress when the process resumes.
+#[test]
+fn pause_of_a_process_does_not_count_as_lag_of_its_replica() {
+    with_hosts(1, async |world, hosts| {
+        let (nodes, leader) = start(world, &hosts[..3]).await?;
+        let paused = (leader + 1) % 3;
+        nodes[paused].before("apply", hang_once(&hosts[paused], 23));
+        nodes[leader].store.apply("tea".into()).await?;
+        world.sleep(SECOND / 2).await;
+        world.apply(&Fault::pause(hosts[paused].id(), 20 * SECOND))?;
+        world.sleep(30 * SECOND).await;
+        assert_eq!(nodes[paused].read().await?, ["tea"]);
+        assert_eq!(logs::lines("its state machine hangs"), [""; 0]);
+        Ok(())
+    });
+}

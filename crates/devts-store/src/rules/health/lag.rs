@@ -1,18 +1,24 @@
-//! `Lag`: for how long the oldest committed entry has been waiting for the state machine.
+//! `Lag`: for how long the oldest committed entry has been waiting for the state machine, without the
+//! pauses of the whole process.
 
 use super::FACTOR;
 use devts::__private::health::{HARMLESS_LAG, UNWELL_AFTER};
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::time::Duration;
 
 /// Beyond this number, every other mark is dropped. Those entries then seem younger than they are.
 const MAX_MARKS: usize = 256;
 
+/// A running node is seen on every tick, unless it is applying commands. A longer gap means that its process
+/// was paused, which says nothing about the state machine.
+const PAUSED: Duration = Duration::from_secs(2);
+
 /// The entries after the previous mark, up to `index`.
 #[derive(Clone, Copy, Debug)]
 struct Mark {
     index: u64,
-    /// When this replica learned that they are committed.
+    /// When this replica learned that they are committed, plus the pauses since then.
     since: Duration,
     /// The longest lag that most peers have reported for these entries. Their lag drops to zero after a slow
     /// command, which must not count against a replica that needs somewhat longer for it.
@@ -29,11 +35,29 @@ pub(super) struct Lag {
     progressed_at: Duration,
     /// The machine counts as [quick](Self::is_machine_quick) until then, unless it gets past another mark.
     quick_until: Duration,
+    /// When the node was last seen running.
+    running_at: Duration,
 }
 
 impl Lag {
     pub(super) fn get(&self, now: Duration) -> Duration {
+        // After a pause, a call can arrive before the first tick.
+        let now = now - self.pause_before(now);
         self.marks.front().map_or(Duration::ZERO, |oldest| now.saturating_sub(oldest.since))
+    }
+
+    fn pause_before(&self, now: Duration) -> Duration {
+        Some(now.saturating_sub(self.running_at)).filter(|gap| *gap > PAUSED).unwrap_or_default()
+    }
+
+    /// Records that the node has been running during this time.
+    pub(super) fn on_running(&mut self, time: Range<Duration>) {
+        let pause = self.pause_before(time.start);
+        if !pause.is_zero() {
+            self.marks.iter_mut().for_each(|mark| mark.since += pause);
+            self.progressed_at += pause;
+        }
+        self.running_at = time.end;
     }
 
     pub(super) fn trails(&self) -> bool {

@@ -17,6 +17,7 @@ use devts::__private::health::{HANGS_AFTER, HARMLESS_LAG, Health, State, Symptom
 use disk::Disk;
 use lag::Lag;
 use pace::{Pace, TOLERANCE, pause_to_request};
+use std::ops::Range;
 use std::time::Duration;
 
 /// How many times slower than its peers a replica must be.
@@ -155,7 +156,13 @@ impl Monitor {
         self.disk.on_write(time, bytes, now);
     }
 
+    /// Takes the time in which a turn has applied commands. No tick runs then, but it is no pause.
+    pub(crate) fn on_turn_applied(&mut self, time: Range<Duration>) {
+        self.lag.on_running(time);
+    }
+
     pub(crate) fn observe(&mut self, observation: Observation, now: Duration) {
+        self.lag.on_running(now..now);
         let before = std::mem::replace(&mut self.observed, observation);
         let served = observation.served.saturating_sub(before.served);
         self.pace.on_applied(served, observation.applied.saturating_sub(before.applied));

@@ -259,3 +259,16 @@ fn quiet_node_does_not_pause_for_the_flood_of_another() {
     };
     assert_eq!([10, 50].map(paused), [Some(Paused::Bulk), Some(Paused::All)]);
 }
+
+#[test]
+fn lag_includes_a_slow_command_but_no_pause_of_the_process() {
+    let at = Duration::from_secs;
+    let mut monitor = Monitor::default();
+    let waiting = Observation { committed: 2, ..Observation::default() };
+    monitor.observe(waiting, at(100));
+    monitor.on_turn_applied(at(101)..at(110));
+    assert_eq!(monitor.lag(at(110)), at(10));
+    assert_eq!(monitor.lag(at(170)), at(10));
+    monitor.observe(waiting, at(170));
+    assert_eq!(monitor.lag(at(171)), at(11));
+}
