@@ -6,6 +6,7 @@ use super::machine::upgrades::establish;
 use super::member::Member;
 use super::phase::Fault;
 use crate::support::logging::log_line;
+use devts::__private::as_part_of_turn;
 use log::Level;
 use std::time::Duration;
 
@@ -60,7 +61,11 @@ impl Member {
     fn apply(&mut self, commit: u64, common: &mut Common, cx: &Cx) -> Result<(), Fault> {
         if self.replica.applied() < commit && !self.applying.is_paused() {
             let before = self.replica.applied_at();
-            self.apply_entries(commit, common, cx)?;
+            if common.host.applies_in_turns() {
+                as_part_of_turn(cx, "Machine::apply", || self.apply_entries(commit, common, cx))?;
+            } else {
+                self.apply_entries(commit, common, cx)?;
+            }
             self.announce_commit(before, cx);
         }
         common.machine.notify_observers_at(self.replica.applied(), cx);

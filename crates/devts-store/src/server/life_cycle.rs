@@ -33,7 +33,7 @@ use crate::storage::progress::Remembered;
 use crate::storage::record::{DiskId, DurableState};
 use crate::support::logging::{log_line, warn_throttled, with_store_name};
 use crate::support::sync::lock;
-use devts::__private::{Setting, wait_for_unlisted_peers};
+use devts::__private::{Setting, name_turn, wait_for_unlisted_peers};
 use devts::Error;
 use devts::handlers::Reply;
 use devts::toolkit::unblock_disk;
@@ -62,6 +62,7 @@ impl Server {
             }
             self.common.leader_feed = LeaderFeed::of(cx);
             self.common.machine.announcer.attach(cx);
+            name_turn(cx, "loading the store's state");
             // The id of a new disk depends on the machine's files, so they are opened first.
             let Common { host, directory, machine, .. } = &mut self.common;
             machine.triage.skips.request(cx.skipped_commands());
@@ -71,6 +72,7 @@ impl Server {
             let opened = watch_loading(cx, &self.common.directory, &activity, opened).await?;
             let opened = opened.map_err(|error| explain(error, &self.common.directory))?;
             self.on_opened(opened, cx).map_err(|why| Error::msg(with_store_name(cx, why)))?;
+            name_turn(cx, "contacting the store's peers");
             self.check_for_original(cx).await?;
             self.check_for_unused_backups(cx).await?;
             if self.phase.member().is_none() {

@@ -1,13 +1,15 @@
 //! Tests what the instances of a service log about their stores, and during a graceful restart.
 
-use crate::disk_machine::{Instance, directory, leader};
+use crate::disk_machine::{Instance, directory, leader, power_cycle, set_sync_time};
 use crate::hosts::{SECOND, with_hosts};
 use crate::logs;
 use devts::sim::{Fault, Shared, SimCluster, World};
 use devts::{Error, Node, Process, Result};
 use devts_nodes::Services;
 use devts_nodes::backup::Backups;
+use devts_store::{At, Machine, Store, StoreHandle};
 use futures_util::future::select;
+use serde::{Deserialize, Serialize};
 use std::pin::pin;
 
 struct Web(Services);
@@ -132,4 +134,48 @@ fn slow_restore_is_reported_as_a_restore_and_with_its_true_size() {
         assert!(!lines.iter().any(|line| line.contains("MiB")), "the backup has less than 1 MiB: {lines:?}");
         Ok(())
     });
+}
+
+#[test]
+fn slow_restart_is_logged_as_the_loading_of_the_state() {
+    with_hosts(1, async |world, hosts| {
+        let node = Instance::start_expecting(&hosts[0], 1).await?;
+        node.fill(3).await?;
+        let host = power_cycle(world, &hosts[0]);
+        set_sync_time(&host, 3000);
+        logs::capture();
+        Instance::start_expecting(&host, 1).await?;
+        let lines = logs::lines("slow turn");
+        assert!(lines.len() == 1 && lines[0].contains("`loading the store's state` has run"), "{lines:?}");
+        Ok(())
+    });
+}
+
+/// It uses real threads, because the simulator runs no watchdog while a turn blocks.
+#[test]
+#[ignore = "slow"]
+fn slow_command_is_logged_as_the_apply_of_the_machine() -> Result {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Sleeper;
+
+    impl Machine for Sleeper {
+        const NAME: &'static str = "sleeper";
+        type Command = ();
+        type Reply = ();
+
+        #[expect(clippy::disallowed_methods, reason = "the thread has to be busy in real time")]
+        fn apply(&mut self, (): (), _at: &mut At) {
+            std::thread::sleep(3 * SECOND);
+        }
+    }
+
+    logs::capture();
+    devts::block_on(async {
+        let process = Process::temporary()?;
+        let store = Store::on(process.disk("store")?).machine::<Sleeper>();
+        StoreHandle::from(process.join(store).await?).within(60 * SECOND).apply(()).await?;
+        process.stop().await
+    })?;
+    assert!(logs::contain("slow turn: `Machine::apply`"));
+    Ok(())
 }

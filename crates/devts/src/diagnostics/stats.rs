@@ -205,7 +205,7 @@ pub(crate) struct TurnCounter {
     turns: AtomicU64,
     /// The name of the running handler, set once for consecutive events of one type.
     name: Mutex<Option<Cow<'static, str>>>,
-    /// How often the watchdog has warned about a slow handler.
+    /// How many warnings about a slow handler have been logged.
     warned: AtomicU64,
 }
 
@@ -226,12 +226,17 @@ impl TurnCounter {
         *lock(&self.name) = name;
     }
 
-    /// Records that the watchdog has warned about the running handler.
+    /// Sets the name, and returns the previous one.
+    pub(crate) fn replace(&self, name: &'static str) -> Option<Cow<'static, str>> {
+        lock(&self.name).replace(name.into())
+    }
+
+    /// Records a warning about the running handler.
     pub(crate) fn warn(&self) {
         self.warned.fetch_add(1, Relaxed);
     }
 
-    /// Returns how many warnings the watchdog has logged.
+    /// Returns how many such warnings have been logged.
     pub(crate) fn warnings(&self) -> u64 {
         self.warned.load(Relaxed)
     }

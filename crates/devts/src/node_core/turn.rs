@@ -135,15 +135,26 @@ const BLOCKED: Duration = Duration::from_secs(1);
 /// The driver's watchdog normally logs this warning, but cannot if it shares the blocked thread.
 #[inline]
 pub(crate) fn timed<T>(core: &Core, now: &mut Duration, name: &str, part: impl FnOnce() -> T) -> T {
+    timed_with_advice(core, now, name, "run such work with `Context::unblock`", part)
+}
+
+/// Like [`timed`], with another end of the warning. If calls are nested, only the innermost one warns.
+#[inline]
+pub(crate) fn timed_with_advice<T>(
+    core: &Core,
+    now: &mut Duration,
+    name: &str,
+    advice: &str,
+    part: impl FnOnce() -> T,
+) -> T {
     let warnings = core.turn_counter.warnings();
     let result = part();
     let start = std::mem::replace(now, core.runtime.now());
     let long = now.saturating_sub(start);
     if long >= BLOCKED && core.turn_counter.warnings() == warnings {
+        core.turn_counter.warn();
         core.counted().slow_turns += 1;
-        let text = format!(
-            "slow turn: `{name}` blocked its thread for {long:.1?}; run such work with `Context::unblock`"
-        );
+        let text = format!("slow turn: `{name}` blocked its thread for {long:.1?}; {advice}");
         core.log_problem(log::Level::Warn, "devts::node", &format!("slow {name}"), text);
     }
     result

@@ -3,7 +3,7 @@
 use crate::api::cluster::Cluster;
 use crate::api::context::Context;
 use crate::api::handle::{NodeHandle, TurnError};
-use crate::node_core::turn::{TurnMarker, marked, yield_now};
+use crate::node_core::turn::{TurnMarker, marked, timed_with_advice, yield_now};
 
 /// Fails as [`NodeHandle::with`] would before it queues its closure.
 ///
@@ -28,6 +28,22 @@ pub fn post_turn<N: Send + 'static>(
 /// fails instead.
 pub fn as_turn<T>(node: &Cluster, run: impl FnOnce() -> T) -> T {
     marked(TurnMarker::new(&node.core), run)
+}
+
+/// Sets the name under which the rest of the running turn is logged if it is slow.
+pub fn name_turn(node: &Cluster, name: &'static str) {
+    node.core.turn_counter.set(Some(name.into()));
+}
+
+/// Runs user code within a turn. If it is slow or hangs, the log shows `name` instead of the turn's handler,
+/// which the user has not written.
+pub fn as_part_of_turn<T>(node: &Cluster, name: &'static str, run: impl FnOnce() -> T) -> T {
+    let core = &node.core;
+    let name_of_turn = core.turn_counter.replace(name);
+    let result =
+        timed_with_advice(core, &mut core.runtime.now(), name, "its node can do nothing else meanwhile", run);
+    core.turn_counter.set(name_of_turn);
+    result
 }
 
 /// Yields until the runtime has also polled its timers and I/O.
