@@ -56,12 +56,17 @@ pub(super) fn decode_state<T: DeserializeOwned>(
         match guard(|| read_cbor_seed(&mut state.clone(), seed).map_err(|error| error.to_string()))? {
             Ok(decoded) => return Ok(decoded),
             // Compactions routinely hide a required field, which must not load the whole state.
-            Err(error) if error.to_string().contains("missing field") => return Err(error.to_string()),
+            Err(error) if is_missing_field(&error.to_string()) => return Err(error.to_string()),
             // A handwritten `Deserialize` may ask for a `&str`, which needs the whole input in memory.
             Err(_) => {}
         }
     }
     decode_hiding(&state.clone().into_bytes().map_err(|error| error.to_string())?, hides)
+}
+
+/// Returns whether decoding has failed for lack of a required field. serde reports that only as text.
+pub(super) fn is_missing_field(why: &str) -> bool {
+    why.contains("missing field")
 }
 
 /// Encodes a value without verifying that it round-trips.

@@ -8,7 +8,7 @@ use super::erased::{AnyMachine, AnyReply, MachineType};
 use super::events::collector::Collector;
 use super::fields::{FieldSet, FieldUsage};
 use super::filter::Field;
-use super::format::{catch, guard, panicked};
+use super::format::{catch, guard, is_missing_field, panicked};
 use super::head;
 use super::loan::LendableState;
 use super::state_writer::{encoded_len, write_state};
@@ -208,10 +208,11 @@ impl DecodedMachine {
     /// Decodes the state in a base. Also returns the fields that it is known to use.
     fn read(machine_type: MachineType, base: &BaseState) -> Result<(DecodedMachine, FieldSet), String> {
         DecodedMachine::decode(machine_type, base).map_err(|why| {
-            format!(
-                "cannot read the stored state of `{}`: {why}. Run a binary whose state type can hold this data",
-                machine_type.name
-            )
+            let advice = match is_missing_field(&why) {
+                true => "If this binary has added the field, give it `#[serde(default)]`",
+                false => "Run a binary whose state type can hold this data",
+            };
+            format!("cannot read the stored state of `{}`: {why}. {advice}", machine_type.name)
         })
     }
 

@@ -483,3 +483,30 @@ fn observe_leases_status_and_backup_work_with_a_state_machine() {
     })
     .unwrap();
 }
+
+#[test]
+fn error_about_a_new_field_of_the_state_names_the_missing_default() {
+    #[derive(Debug, Default, Serialize, Deserialize)]
+    struct Expiring {
+        tea: u64,
+        ttl: u64,
+    }
+
+    impl Machine for Expiring {
+        const NAME: &'static str = "stock";
+        type Command = Order;
+        type Reply = ();
+
+        fn apply(&mut self, _: Order, _at: &mut At) {}
+    }
+
+    block_on(1, async |runtime| {
+        let old = single_node::<Stock>(&runtime, "store").await?;
+        old.apply(Order::Tea(1)).await?;
+        old.node().stop().await?;
+        let error = format!("{:?}", single_node::<Expiring>(&runtime, "store").await.unwrap_err());
+        assert!(error.contains("missing field `ttl`") && error.contains("`#[serde(default)]`"), "{error}");
+        Result::Ok(())
+    })
+    .unwrap();
+}

@@ -4,7 +4,7 @@ use crate::api::context::Context;
 use crate::api::event_reader::EventReader;
 use crate::api::node::{Handler, Node};
 use crate::api::outcome::{Failure, reject};
-use crate::api::state_hooks::{ApplyHook, Snapshot, SnapshotHook, StateHooks, Steps};
+use crate::api::state_hooks::{ApplyHook, Snapshot, SnapshotHook, StateHooks, Steps, decode_state};
 use crate::api::state_type::{StateType, encode_state};
 use crate::api::state_versions::{Conversion, StateVersions};
 use crate::api::turn::BoxTurn;
@@ -13,7 +13,7 @@ use crate::members::member::PeerEvent;
 use crate::message::definitions::{self, Definition, EventType};
 use crate::message::event::{Event, Older};
 use crate::node_core::join_error::TableError;
-use devts_codec::encode::{self, with_state_depth};
+use devts_codec::encode::with_state_depth;
 use serde::{Serialize, de::DeserializeOwned};
 use std::borrow::Cow;
 use std::fmt;
@@ -196,8 +196,7 @@ impl<N> Events<N> {
         put: impl Fn(&mut N, S) -> Result + Send + Sync + 'static,
     ) {
         self.state.get_or_init(StateType::of::<S>);
-        self.restore =
-            Some(ApplyHook::AtOnce(Box::new(move |node, bytes| put(node, encode::decode(bytes)?))));
+        self.restore = Some(ApplyHook::AtOnce(Box::new(move |node, bytes| put(node, decode_state(bytes)?))));
     }
 
     /// Like [`restore`](Events::restore), but the snapshot is decoded on another thread, and `step` may apply
@@ -220,7 +219,7 @@ impl<N> Events<N> {
     /// Merging must be idempotent.
     pub fn merge<S: DeserializeOwned>(&mut self, put: impl Fn(&mut N, S) -> Result + Send + Sync + 'static) {
         self.state.get_or_init(StateType::of::<S>);
-        self.merge = Some(ApplyHook::AtOnce(Box::new(move |node, bytes| put(node, encode::decode(bytes)?))));
+        self.merge = Some(ApplyHook::AtOnce(Box::new(move |node, bytes| put(node, decode_state(bytes)?))));
     }
 
     /// Like [`restore_in_steps`](Events::restore_in_steps), for [`merge`](Events::merge). Closures also run

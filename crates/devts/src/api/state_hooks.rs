@@ -2,8 +2,8 @@
 //! which does most of its work outside of the node's turns.
 
 use crate::api::state_versions::StateVersions;
-use crate::error::Result;
-use devts_codec::encode::{self, with_state_depth};
+use crate::error::{Error, Result};
+use devts_codec::encode::{self, DecodeError, with_state_depth};
 use serde::de::DeserializeOwned;
 use std::any::Any;
 use std::sync::Arc;
@@ -36,6 +36,19 @@ pub(crate) struct SnapshotHook<N> {
 
 type TakeFn<N> = dyn Fn(&N) -> Result<Snapshot> + Send + Sync;
 
+/// Decodes a state for a hook or a conversion.
+pub(crate) fn decode_state<S: DeserializeOwned>(bytes: &[u8]) -> Result<S> {
+    encode::decode(bytes).map_err(with_advice)
+}
+
+fn with_advice(error: DecodeError) -> Error {
+    // serde reports a missing field only as text.
+    if !error.to_string().contains("missing field") {
+        return error.into();
+    }
+    Error::msg(format!("{error}. If this binary has added the field, give it `#[serde(default)]`"))
+}
+
 /// A decoded state, or the part of it that has not been applied yet.
 pub(crate) type Decoded = Box<dyn Any + Send>;
 pub(crate) type DecodeFn = fn(&[u8]) -> Result<Decoded>;
@@ -53,7 +66,7 @@ impl<N> Steps<N> {
         step: impl Fn(&mut N, S) -> Result<Option<S>> + Send + Sync + 'static,
     ) -> Steps<N> {
         Steps {
-            decode: |bytes| Ok(Box::new(with_state_depth(&mut || encode::decode::<S>(bytes))?)),
+            decode: |bytes| Ok(Box::new(with_state_depth(&mut || decode_state::<S>(bytes))?)),
             step: Box::new(move |node, state| {
                 let state = state.downcast::<S>().expect("this hook has decoded the state");
                 Ok(step(node, *state)?.map(|rest| Box::new(rest) as Decoded))

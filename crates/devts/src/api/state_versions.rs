@@ -3,12 +3,12 @@
 //! A state of version 1 is encoded as it is. A later version has a trailer with its number and schema, and
 //! with copies of the state for the earlier releases that must be able to read it.
 
-use crate::api::state_hooks::Encoded;
+use crate::api::state_hooks::{Encoded, decode_state};
 use crate::api::state_type::{Fields, StateType, encode_state};
 use crate::error::{Error, Result};
 use crate::message::trailer::{self, Tag};
 use bytes::Bytes;
-use devts_codec::encode::{decode, with_state_depth};
+use devts_codec::encode::with_state_depth;
 use devts_codec::schema;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::cmp::Ordering;
@@ -45,7 +45,7 @@ impl Conversion {
         B: Serialize + 'static,
     {
         let convert =
-            move |bytes: &[u8], ty: &StateType| Ok(encode_state(&convert(decode(bytes)?), Some(ty))?.0);
+            move |bytes: &[u8], ty: &StateType| Ok(encode_state(&convert(decode_state(bytes)?), Some(ty))?.0);
         Conversion { earlier, convert: Arc::new(convert) }
     }
 }

@@ -1,11 +1,14 @@
 //! Tests checkpoints: a persisted state is always consistent with its version vector, and changes are
 //! persisted promptly. Runs in virtual time.
 
+use crate::bad_data::error_chain;
+use devts::codecs::Cbor;
 use devts::errors::StopError;
 use devts::settings::OnPanic;
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Bytes, Context, Event, Node, NodeHandle, Result};
 use futures_util::future::{join, join_all};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -534,4 +537,42 @@ fn each_event_is_applied_once_regardless_of_when_the_process_is_killed() {
         });
         outcome.unwrap();
     }
+}
+
+#[test]
+fn error_about_a_new_field_of_the_state_names_the_missing_default() {
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    struct Stock {
+        tea: u64,
+    }
+
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    struct Expiring {
+        tea: u64,
+        ttl: u64,
+    }
+
+    struct Shelf<S>(S);
+
+    #[devts::node("shelf")]
+    impl<S: Clone + Serialize + DeserializeOwned + Send + 'static> Node for Shelf<S> {
+        #[snapshot]
+        fn snapshot(&self) -> Cbor<S> {
+            Cbor(self.0.clone())
+        }
+        #[restore]
+        fn restore(&mut self, Cbor(state): Cbor<S>) {
+            self.0 = state;
+        }
+    }
+
+    devts::sim::block_on(1, async |runtime| {
+        let old =
+            devts::join((), Shelf(Stock::default())).runtime(runtime.clone()).data("shelf").await.unwrap();
+        old.with(|shelf, _| shelf.0.tea = 1).await.unwrap();
+        old.stop().await.unwrap();
+        let new = devts::join((), Shelf(Expiring::default())).runtime(runtime).data("shelf").await;
+        let error = error_chain(new.expect_err("the state has no such field"));
+        assert!(error.contains("missing field `ttl`") && error.contains("`#[serde(default)]`"), "{error}");
+    });
 }
