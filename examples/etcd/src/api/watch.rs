@@ -174,8 +174,11 @@ impl Watch {
                 }
                 Some(revision) = async { queued.take() } => {
                     self.next = self.next.max(revision + 1);
-                    // A watch can start at a future revision.
-                    self.send(self.etcd.revision()?.min(self.next - 1), PbWatchResponse::default()).await;
+                    // A watch can start at a future revision. Its client would resume after any revision that
+                    // it is told, and then get events from before that start.
+                    if self.next - 1 <= self.etcd.revision()? {
+                        self.send(self.next - 1, PbWatchResponse::default()).await;
+                    }
                     continue;
                 }
                 Ok(()) = self.progress_requests.changed() => {}
