@@ -54,7 +54,7 @@ enum Source {
 fn samples() -> Vec<PathBuf> {
     let mut samples = list(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/services"));
     samples.retain(|path| name(path).starts_with(char::is_numeric));
-    assert!(samples.len() >= 5, "samples are missing: {samples:?}");
+    assert!(samples.len() >= 6, "samples are missing: {samples:?}");
     samples
 }
 
