@@ -98,8 +98,8 @@ impl Backup {
             }
             BackupError::File { why } => self.cannot_write(why),
             BackupError::Down { .. } => Failure::not_found(format!(
-                "cannot take a backup: {error} with `--via KIND`. If you have removed that kind from the program, \
-                 backups omit it once its nodes have stopped gracefully, or by default 24 h after they were killed"
+                "cannot take a backup: {error}. If you have removed that kind from the program, backups omit it \
+                 once its last node has stopped gracefully, or by default 24 h after that node was killed"
             )),
             _ => explain(error).context("cannot take a backup"),
         }
@@ -123,8 +123,7 @@ pub(crate) fn backups(guest: &Guest, access: &Access) -> Backups {
 /// Converts an error into a failure with its exit code, and names the option that helps.
 pub(crate) fn explain(error: BackupError) -> Failure {
     match error {
-        BackupError::NoNodes => Failure::not_found(error),
-        BackupError::Down { .. } => Failure::not_found(format!("{error} with `--via KIND`")),
+        BackupError::NoNodes | BackupError::Down { .. } => Failure::not_found(error),
         BackupError::NotEmpty { .. } => {
             Failure::other(format!("{error}, so nothing was changed. To discard that data, pass `--replace`"))
         }

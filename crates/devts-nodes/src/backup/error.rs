@@ -70,7 +70,11 @@ impl fmt::Display for BackupError {
                 f.write_str("the cluster has no `Store` node, no `Kv` node and no other node with data")
             }
             BackupError::Down { kind } => {
-                write!(f, "no node of the kind `{kind}` is ready: start them, or select another kind")
+                write!(
+                    f,
+                    "no node of the kind `{kind}` is ready: start them, or select the other kinds one by one \
+                 with `Backups::only` or `--via KIND`"
+                )
             }
             BackupError::NotEmpty { kind } if Store::is_kind(kind) => {
                 write!(f, "the store `{kind}` already has data")

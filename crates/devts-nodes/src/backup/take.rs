@@ -9,21 +9,22 @@ use crate::kv::backup::{Export, SavedEntry};
 use devts::__private::ErasedFuture;
 use devts::errors::RequestError;
 use devts::membership::GUEST;
-use devts::remote::NodeState;
+use devts::remote::{KnownNode, NodeState};
 use devts::rt::File;
 use devts::{Node, NodeId};
 use devts_store::internal::resume::through_outage;
 use devts_store::internal::{ArchiveWriter, Section};
 use futures_util::future::join;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The number of members that are asked for the nodes that are down, if the first ones do not respond.
 const MAX_QUERIED: usize = 3;
 
-/// The best state that any node of a kind is in.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// Whether a kind has a running node, or else how its last node has gone.
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum KindState {
-    /// All nodes have left gracefully, as they do when a service stops using the kind.
+    /// It has left gracefully, as it does when a service stops using the kind.
     Left,
     Down,
     Running,
@@ -41,6 +42,14 @@ struct Selection {
     missing: Vec<String>,
 }
 
+/// Returns for how long a node has been gone. One that went before the queried member joined ranks as earliest.
+fn absence(node: &KnownNode) -> Duration {
+    if matches!(node.state, NodeState::Member | NodeState::Suspected) {
+        return Duration::ZERO;
+    }
+    node.gone_for.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()).unwrap_or(Duration::MAX)
+}
+
 impl Backups {
     /// Takes a backup in memory. Each store includes every write that was acknowledged before the call.
     ///
@@ -51,7 +60,8 @@ impl Backups {
     ///
     /// # Errors
     ///
-    /// Fails if a store has no quorum, or if all nodes of a `Kv` or `Store` have failed.
+    /// Fails if a store has no quorum, or if the last node of a `Kv` or `Store` has failed.
+    /// [`only`](Backups::only) then backs up the other kinds one by one.
     pub async fn take(&self) -> Result<Backup, BackupError> {
         self.take_all(false, None).await
     }
@@ -186,13 +196,15 @@ impl Backups {
         let mut kinds: BTreeMap<_, _> =
             view.iter().map(|member| (member.kind.clone(), KindState::Running)).collect();
         let mut members: Vec<_> = view.iter().filter(|member| !member.is_guest()).collect();
-        members.sort_by_key(|member| member.address != self.preferred);
+        // A member can only order the departures that it has seen, and the oldest one has seen the most.
+        members.sort_by_key(|member| member.boot);
         for member in members.into_iter().take(MAX_QUERIED) {
-            let Ok(nodes) = self.cluster.nodes_of(member.id).await else { continue };
+            let Ok(mut nodes) = self.cluster.nodes_of(member.id).await else { continue };
+            // Where the order is unknown, a failed node counts as the last, so no crash passes for a retirement.
+            nodes.sort_by_key(|node| (absence(node), node.state == NodeState::Left));
             for node in nodes {
                 let state = if node.state == NodeState::Left { KindState::Left } else { KindState::Down };
-                let known = kinds.entry(node.kind).or_insert(state);
-                *known = state.max(*known);
+                kinds.entry(node.kind).or_insert(state);
             }
             break;
         }

@@ -194,9 +194,41 @@ fn backup_fails_while_a_map_is_down() {
         shop.cluster.apply(&Fault::Kill { node: shop.cluster.machine(0).unwrap().id() })?;
         shop.cluster.world().sleep(10 * SECOND).await;
         let backup = shop.instance(1).await?.services.backups().take().await;
-        assert_eq!(backup.unwrap_err(), BackupError::Down { kind: "kv#carts".into() });
+        let error = backup.unwrap_err();
+        assert_eq!(error, BackupError::Down { kind: "kv#carts".into() });
+        assert!(error.to_string().ends_with("with `Backups::only` or `--via KIND`"), "{error}");
         Ok(())
     });
+}
+
+/// The backup is taken by an instance that has started too late to see either node go.
+#[test]
+fn last_node_of_a_map_decides_whether_it_is_retired() {
+    for is_last_killed in [false, true] {
+        with_shop(3, MAPS, async |shop| {
+            shop.restart(2..3, &[], Disks::Lost).await?;
+            for (at, is_killed) in [(0, !is_last_killed), (1, is_last_killed)] {
+                shop.cluster.world().sleep(20 * SECOND).await;
+                if is_killed {
+                    shop.restart(at..at + 1, &["likes"], Disks::Kept).await?;
+                } else {
+                    shop.instance(at).await?.maps["carts"].node().stop().await?;
+                }
+            }
+            shop.cluster.world().sleep(20 * SECOND).await;
+            shop.restart(2..3, &[], Disks::Kept).await?;
+            shop.cluster.world().sleep(10 * SECOND).await;
+
+            let backup = shop.instance(2).await?.services.backups().take().await;
+            let missing = backup.map(|backup| backup.kinds_with_missing_data().to_vec());
+            let kind = String::from("kv#carts");
+            assert_eq!(
+                missing,
+                if is_last_killed { Err(BackupError::Down { kind }) } else { Ok(vec![kind]) }
+            );
+            Ok(())
+        });
+    }
 }
 
 #[test]
