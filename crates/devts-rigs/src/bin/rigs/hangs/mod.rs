@@ -1,8 +1,8 @@
 //! `hangs [OLD_BINARY]`: one of three instances hangs in a handler and in its state machine, and recovers.
 //!
 //! The others must keep serving and committing. The instance must leave the load balancer, and return by
-//! itself with all commands. If it runs this version, it must also step aside, so that the others confirm
-//! their events without it, and have those events when it serves again. That takes a minute and a half.
+//! itself with all commands. It must also step aside, so that the others confirm their events without it,
+//! and have those events when it serves again. That takes a minute and a half.
 //!
 //! With an old binary, two clusters run: one in which that instance is old, and one in which the others are.
 //! `.ci/upgrade` builds the binary from this same source, which may therefore use only the API of the
@@ -33,11 +33,10 @@ fn main() -> Result {
     let current = std::env::current_exe()?;
     match std::env::args().nth(2).as_deref() {
         Some(instance::FLAG) => instance::main(),
-        None => Cluster::start("current", &current, &current)?.check(true),
+        None => Cluster::start("current", &current, &current)?.check(),
         Some(old) => std::thread::scope(|scope| {
-            let with_old_peers =
-                scope.spawn(|| Cluster::start("old-peers", &current, old.as_ref())?.check(true));
-            Cluster::start("new-peers", old.as_ref(), &current)?.check(false)?;
+            let with_old_peers = scope.spawn(|| Cluster::start("old-peers", &current, old.as_ref())?.check());
+            Cluster::start("new-peers", old.as_ref(), &current)?.check()?;
             with_old_peers.join().expect("the check does not panic")
         }),
     }
@@ -72,7 +71,7 @@ impl Cluster {
         Ok(Cluster { name, instances, visits: 0, commands: 0, _directory: directory })
     }
 
-    fn check(mut self, steps_aside: bool) -> Result {
+    fn check(mut self) -> Result {
         self.wait_until("all are ready", |cluster| {
             Ok(cluster.instances.iter().all(|instance| ask(instance, "ready").is_ok()))
         })?;
@@ -80,9 +79,7 @@ impl Cluster {
         self.work_until("the replica is out", |cluster, _| {
             ask(&cluster.instances[0], "serves").is_err_and(|why| why.to_string().contains("make progress"))
         })?;
-        if steps_aside {
-            self.work_until("an event is confirmed without it", |_, is_confirmed| is_confirmed)?;
-        }
+        self.work_until("an event is confirmed without it", |_, is_confirmed| is_confirmed)?;
         ask(&self.instances[0], "heal")?;
         self.work_until("it serves again", |cluster, is_confirmed| {
             is_confirmed && ask(&cluster.instances[0], "serves").is_ok()

@@ -56,20 +56,18 @@ pub(super) enum Noise {
     /// Twice the capacity.
     Flood,
     /// Dropped long polls and stragglers, in far greater number than a peer has slots.
-    ManyDrops,
-    FewDrops,
+    Drops,
 }
 
 impl Noise {
-    const ALL: [Noise; 5] = [Noise::None, Noise::Import, Noise::Flood, Noise::ManyDrops, Noise::FewDrops];
+    const ALL: [Noise; 4] = [Noise::None, Noise::Import, Noise::Flood, Noise::Drops];
 
     pub(super) fn name(self) -> &'static str {
         match self {
             Noise::None => "none",
             Noise::Import => "import",
             Noise::Flood => "flood",
-            Noise::ManyDrops => "many-drops",
-            Noise::FewDrops => "few-drops",
+            Noise::Drops => "drops",
         }
     }
 
@@ -78,14 +76,13 @@ impl Noise {
         // A quorum of zero leaves the request behind at once.
         let straggler = || node.request_quorum([to], 0, Price).map(drop);
         let visit = || select(node.request(to, Next).timeout(LONG_TIMEOUT), Box::pin(node.sleep(SECOND)));
-        let visits = |rate| at_rate(node, rate).for_each_concurrent(None, move |()| visit().map(drop));
+        let visits = || at_rate(node, 100).for_each_concurrent(None, move |()| visit().map(drop));
         let stragglers = || at_rate(node, 2).for_each(|()| straggler());
         match self {
             Noise::None => {}
             Noise::Import => stream::repeat(()).for_each_concurrent(200, |()| price(LONG_TIMEOUT)).await,
             Noise::Flood => at_rate(node, 50).for_each_concurrent(None, |()| price(5 * SECOND)).await,
-            Noise::ManyDrops => _ = join(visits(100), stragglers()).await,
-            Noise::FewDrops => _ = join(visits(10), stragglers()).await,
+            Noise::Drops => _ = join(visits(), stragglers()).await,
         }
     }
 }

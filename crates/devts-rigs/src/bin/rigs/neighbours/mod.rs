@@ -42,14 +42,13 @@ fn check_this_version(binary: &Path) -> Result {
         server.check(&format!("beside {what}"), server.start_caller(binary, Noise::None, 100)?)?;
     }
     let server = Server::start(binary)?;
-    server.check("beside its own dropped requests", server.start_caller(binary, Noise::ManyDrops, 50)?)
+    server.check("beside its own dropped requests", server.start_caller(binary, Noise::Drops, 50)?)
 }
 
-/// A server of the old version keeps the slots of dropped requests, so these are too few to fill them.
 fn check_mixed_versions(current: &Path, old: &Path) -> Result {
     for (what, server, caller) in [("server", old, current), ("caller", current, old)] {
         let server = Server::start(server)?;
-        let caller = server.start_caller(caller, Noise::FewDrops, 25)?;
+        let caller = server.start_caller(caller, Noise::Drops, 25)?;
         server.check(&format!("beside dropped requests, with an old {what}"), caller)?;
     }
     Ok(())
