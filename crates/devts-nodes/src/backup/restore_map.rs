@@ -31,13 +31,7 @@ impl Backups {
         let mut untried = entries.iter().cloned();
         let mut growth = Growth::default();
         while let Some(import) = Import::next(&mut untried, overwrite) {
-            let Some(total) = self.import(kind, node, import.into_trial(growth)).await?.growth else {
-                self.warn(&format!(
-                    "cannot check in advance that the keys fit into `{kind}`: it runs devts 0.1.4"
-                ));
-                break;
-            };
-            growth = total;
+            growth = self.import(kind, node, import.into_trial(growth)).await?.growth.unwrap_or_default();
         }
         Ok(())
     }

@@ -88,7 +88,7 @@ pub(crate) struct Import {
     entries: Vec<SavedEntry>,
     /// Whether to overwrite the keys that have a value or a tombstone.
     overwrite: bool,
-    /// Has entries that are only checked. They are apart from `entries`, because 0.1.4 ignores this field.
+    /// Has entries that are only checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     trial: Option<Trial>,
 }
@@ -151,7 +151,7 @@ pub(crate) struct Imported {
     pub(crate) written: u64,
     pub(crate) expired: u64,
     pub(crate) kept: u64,
-    /// The result of a trial, including that of the earlier ones. 0.1.4 runs no trial.
+    /// The result of a trial, including that of the earlier ones.
     pub(crate) growth: Option<Growth>,
 }
 

@@ -1,4 +1,4 @@
-//! A `Kv` responds to the request with which 0.1.4 confirms a write by its key.
+//! A `Kv` responds to the request with which 0.1.5 confirms a write by its key.
 
 use devts::sim::World;
 use devts::{Event, Node, Result};
@@ -19,7 +19,7 @@ struct Quiet;
 impl Node for Quiet {}
 
 #[test]
-fn requests_of_0_1_4_confirm_only_applied_writes() {
+fn requests_of_0_1_5_confirm_only_applied_writes() {
     let world = World::new(1);
     let ran = world.block_on(async {
         let node = devts::join((), Kv::default()).runtime(world.machine("a")).await?;

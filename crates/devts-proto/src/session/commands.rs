@@ -52,8 +52,7 @@ impl Session {
             self.sent_requests.on_empty_lane(now);
         }
         let id = self.sent_requests.next_id();
-        let len = message::put_request(&mut self.scratch, id, ty, timeout, is_of_quorum && self.has_interests)
-            as u64;
+        let len = message::put_request(&mut self.scratch, id, ty, timeout, is_of_quorum) as u64;
         self.push_call(body)?;
         // Remember where the timeout field is, so that it can be lowered while the request is unsent.
         let fields_end = self.outgoing[Lane::Calls as usize].end() - body.len() as u64;
@@ -80,11 +79,9 @@ impl Session {
     /// The message travels in the call lane, so it arrives after its request, and before the later requests
     /// that need the slot. It bypasses the `session` limit, since each request has at most two.
     fn push_interest(&mut self) {
-        if self.has_interests {
-            let start = self.outgoing[Lane::Calls as usize].end();
-            self.push(Lane::Calls, &[]);
-            self.interests_tail.extend(start, self.outgoing[Lane::Calls as usize].end());
-        }
+        let start = self.outgoing[Lane::Calls as usize].end();
+        self.push(Lane::Calls, &[]);
+        self.interests_tail.extend(start, self.outgoing[Lane::Calls as usize].end());
     }
 
     /// Replies to a request of the peer. Does nothing if it was already answered or belongs to an earlier

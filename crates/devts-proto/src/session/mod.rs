@@ -111,9 +111,7 @@ pub struct Session {
     inbound: [Inbound; 3],
     /// Whether channels may overdraw their credit.
     has_overdraft: bool,
-    /// Whether the peer understands the messages that lower the interest in a request.
-    has_interests: bool,
-    /// Those messages, if the call lane ends with them.
+    /// The messages that lower the interest in a request, if the call lane ends with them.
     interests_tail: Tail,
     /// One for each of the [`PACED_LANES`].
     backlogs: [Backlog; 2],
@@ -164,7 +162,6 @@ impl Session {
             outgoing: new_lanes(),
             inbound: Default::default(),
             has_overdraft: false,
-            has_interests: false,
             interests_tail: Tail::default(),
             backlogs: Default::default(),
             pacer: limits.pacer(),
@@ -192,11 +189,6 @@ impl Session {
     #[doc(hidden)]
     pub fn set_overdraft(&mut self, has_overdraft: bool) {
         self.has_overdraft = has_overdraft;
-    }
-
-    /// Sets whether the peer is notified of cancelled requests and stragglers.
-    pub(crate) fn set_interests(&mut self, has_interests: bool) {
-        self.has_interests = has_interests;
     }
 
     // ---- sending ----

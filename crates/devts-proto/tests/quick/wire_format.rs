@@ -250,7 +250,7 @@ fn hello_frames_that_differ_in_one_field_differ_in_bytes() {
 }
 
 #[test]
-fn refusals_of_0_1_4_name_the_required_credential() {
+fn refusals_of_0_1_5_name_the_required_credential() {
     let key = "a cluster that needs a key (`.security(Keyring::from_file(..)?)`)";
     let certificates = "a cluster that needs certificates (`.security(Certificates::from_files(..)?)`)";
     assert_eq!(RequiredCredential::named_in(key), Some(RequiredCredential::Key));

@@ -16,48 +16,15 @@ const NOT_APPLIED: &str = " [code: not-applied]";
 /// The write may have been applied, or may still be applied.
 const INDETERMINATE: &str = " [code: indeterminate]";
 
-/// The text of an error that a client acts on.
-struct Frozen {
-    error: StoreError,
-    /// The start of the text, which identifies the error.
-    phrase: &'static str,
-    /// The rest of the text. It is sent because 0.1.4 compares the whole text.
-    rest: &'static str,
-}
-
-static TABLE: [Frozen; 7] = [
-    Frozen {
-        error: StoreError::NoMajority,
-        phrase: "the store has no quorum",
-        rest: ", or this replica is not keeping up with it, so nothing has happened. More than half of its \
-               voters must be running and connected, and all expected nodes for the first start. The nodes' \
-               logs name a stuck replica, and the missing ones: start them again",
-    },
-    Frozen {
-        error: StoreError::Unknown,
-        phrase: "the response was lost",
-        rest: ", so the write may have been applied or may still be: retry a `put` only with `if_version`, \
-               and a command only if it is idempotent",
-    },
-    Frozen {
-        error: StoreError::StorageFull,
-        phrase: "a disk of the store is full",
-        rest: ", so nothing has happened: free up space on the node that logs the full disk, or delete data \
-               if all are nearly full",
-    },
-    Frozen {
-        error: StoreError::Busy,
-        phrase: "the store is overloaded",
-        rest: ", or this replica is behind the others, so nothing has happened: retry with fewer concurrent \
-               calls or on another instance. The node's log and its readiness name a slow disk or state machine",
-    },
-    Frozen { error: StoreError::Stopped, phrase: "the store's node has stopped", rest: "" },
-    Frozen { error: STOPPING, phrase: "the store's node is stopping", rest: "; nothing has happened" },
-    Frozen {
-        error: UNKNOWN_QUERY,
-        phrase: "the state machine does not know this query",
-        rest: "; nothing has happened",
-    },
+/// The errors that a client acts on, each with the phrase that starts its text.
+static PHRASES: [(StoreError, &str); 7] = [
+    (StoreError::NoMajority, "the store has no quorum"),
+    (StoreError::Unknown, "the response was lost"),
+    (StoreError::StorageFull, "a disk of the store is full"),
+    (StoreError::Busy, "the store is overloaded"),
+    (StoreError::Stopped, "the store's node has stopped"),
+    (STOPPING, "the store's node is stopping"),
+    (UNKNOWN_QUERY, "the state machine does not know this query"),
 ];
 
 /// The text of [`StoreError::NotYet`], before and after the id of the node.
@@ -66,8 +33,8 @@ const NOT_YET: (&str, &str) =
 
 /// Converts an error for sending to another node. An error that no client acts on is sent in today's wording.
 pub(crate) fn encode(error: &StoreError) -> Error {
-    let text = match (error, TABLE.iter().find(|frozen| frozen.error == *error)) {
-        (_, Some(Frozen { phrase, rest, .. })) => format!("{phrase}{rest}"),
+    let text = match (error, PHRASES.iter().find(|(known, _)| known == error)) {
+        (_, Some((_, phrase))) => phrase.to_string(),
         (StoreError::NotYet { node }, _) => format!("{}{:016x}{}", NOT_YET.0, node.get(), NOT_YET.1),
         _ => error.to_string(),
     };
@@ -76,8 +43,9 @@ pub(crate) fn encode(error: &StoreError) -> Error {
 
 /// Returns the error that another node has sent, if it is one that a client acts on.
 pub(crate) fn decode(text: &str) -> Option<StoreError> {
-    if let Some(frozen) = TABLE.iter().find(|frozen| text.starts_with(frozen.phrase)) {
-        return Some(frozen.error.clone());
+    // 0.1.5 sends more text after the phrase.
+    if let Some((error, _)) = PHRASES.iter().find(|(_, phrase)| text.starts_with(phrase)) {
+        return Some(error.clone());
     }
     let (node, _) = text.strip_prefix(NOT_YET.0)?.split_once(NOT_YET.1)?;
     Some(StoreError::NotYet { node: node.parse().ok()? })
@@ -113,37 +81,15 @@ mod tests {
     use devts::NodeId;
 
     #[test]
-    fn errors_are_sent_and_recognized_in_the_texts_of_0_1_4() {
+    fn errors_are_sent_and_recognized_in_their_frozen_texts() {
         let golden = [
-            (
-                StoreError::NoMajority,
-                "the store has no quorum, or this replica is not keeping up with it, so nothing has happened. \
-                 More than half of its voters must be running and connected, and all expected nodes for the \
-                 first start. The nodes' logs name a stuck replica, and the missing ones: start them again \
-                 [code: not-applied]",
-            ),
-            (
-                StoreError::Unknown,
-                "the response was lost, so the write may have been applied or may still be: retry a `put` \
-                 only with `if_version`, and a command only if it is idempotent [code: indeterminate]",
-            ),
-            (
-                StoreError::StorageFull,
-                "a disk of the store is full, so nothing has happened: free up space on the node that logs \
-                 the full disk, or delete data if all are nearly full [code: not-applied]",
-            ),
-            (
-                StoreError::Busy,
-                "the store is overloaded, or this replica is behind the others, so nothing has happened: retry \
-                 with fewer concurrent calls or on another instance. The node's log and its readiness name a \
-                 slow disk or state machine [code: not-applied]",
-            ),
+            (StoreError::NoMajority, "the store has no quorum [code: not-applied]"),
+            (StoreError::Unknown, "the response was lost [code: indeterminate]"),
+            (StoreError::StorageFull, "a disk of the store is full [code: not-applied]"),
+            (StoreError::Busy, "the store is overloaded [code: not-applied]"),
             (StoreError::Stopped, "the store's node has stopped [code: indeterminate]"),
-            (STOPPING, "the store's node is stopping; nothing has happened [code: not-applied]"),
-            (
-                UNKNOWN_QUERY,
-                "the state machine does not know this query; nothing has happened [code: not-applied]",
-            ),
+            (STOPPING, "the store's node is stopping [code: not-applied]"),
+            (UNKNOWN_QUERY, "the state machine does not know this query [code: not-applied]"),
             (
                 StoreError::NotYet { node: NodeId::new(255).unwrap() },
                 "node 00000000000000ff does not know this command, so nothing has happened: upgrade it first \

@@ -115,15 +115,6 @@ pub(crate) struct AttestedRead {
     pub(crate) follower: Attestation,
 }
 
-/// Says which messages a node handles. Only 0.1.4 reads it: without it, that release would send no `ping`,
-/// `read-index` or `next-commands` to this node.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Revision(u32);
-
-impl Revision {
-    pub(crate) const CURRENT: Revision = Revision(1);
-}
-
 /// A write that a node forwards to the leader, which sends the write's [`ProposalPosition`] immediately.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Propose {

@@ -11,7 +11,7 @@ use super::Server;
 use super::common::Common;
 use super::context::Cx;
 use super::member::Member;
-use crate::raft::message::{Packet, Revision};
+use crate::raft::message::Packet;
 use crate::raft::replica::Replica;
 use crate::rules::rival::Rival;
 use crate::rules::space::Supply;
@@ -47,12 +47,9 @@ pub(crate) struct ProgressReport {
     verdict: Verdict,
     #[serde(default)]
     is_behind: bool,
-    #[serde(default)]
-    revision: Revision,
 }
 
-/// A [`State`] in the terms of 0.1.4, which moves the vote of a node that is `Unable`. One that is only
-/// behind therefore calls itself slow.
+/// A [`State`] as 0.1.5 sends and reads it. A node that is behind calls itself slow, and sets `is_behind`.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 enum Verdict {
     #[default]
@@ -94,8 +91,6 @@ pub(crate) struct ProgressResponse {
     /// See [`Reinstate`](super::second_store::Reinstate).
     #[serde(default)]
     reinstatements: u32,
-    #[serde(default)]
-    revision: Revision,
 }
 
 /// The exchange of reports with one peer.
@@ -210,7 +205,6 @@ impl Server {
             last: replica.last(),
             rival: known.rival.clone(),
             reinstatements: known.reinstatements,
-            revision: Revision::CURRENT,
         })
     }
 }
@@ -344,14 +338,13 @@ impl Member {
             supply,
             verdict: Verdict::of(state),
             is_behind: state == State::Behind,
-            revision: Revision::CURRENT,
         };
         let response = async move { handle.request(node, report).timeout(INTERVAL).await };
         self.then(cx, response, move |member, common, cx, response| {
             let Some(exchange) = member.reports.exchanges.get_mut(&peer) else { return Ok(()) };
             exchange.was_asked = true;
             if let Ok(Some(response)) = response {
-                let ProgressResponse { progress: remembered, last, rival, reinstatements, .. } = response;
+                let ProgressResponse { progress: remembered, last, rival, reinstatements } = response;
                 exchange.confirmed = Some(progress);
                 exchange.last = Some(last);
                 member.on_rival_of_peer(rival, reinstatements, cx);

@@ -15,8 +15,6 @@ const NO_MAJORITY: &str = "the store has no quorum, or this replica is not keepi
     start. The nodes' logs name a stuck replica, and the missing ones: start them again [code: not-applied]";
 const STORAGE_FULL: &str = "a disk of the store is full, so nothing has happened: free up space on the node that \
     logs the full disk, or delete data if all are nearly full [code: not-applied]";
-const STORAGE_FULL_OF_0_1_3: &str = "a disk of the store is full, so nothing has happened: free up space on the \
-    node that logs the full disk [code: not-applied]";
 const BUSY: &str = "the store is overloaded, or this replica is behind the others, so nothing has happened: retry \
     with fewer concurrent calls or on another instance. The node's log and its readiness name a slow disk or \
     state machine [code: not-applied]";
@@ -88,7 +86,7 @@ async fn start(world: &World, hosts: &[Host], error: &'static str) -> Result<Cli
 
 #[test]
 fn command_moves_to_another_node_if_it_was_not_applied() {
-    for text in [NO_MAJORITY, STOPPING, STORAGE_FULL, STORAGE_FULL_OF_0_1_3] {
+    for text in [NO_MAJORITY, STOPPING, STORAGE_FULL] {
         with_hosts(1, async |world, hosts| {
             let store = start(world, hosts, text).await?.of_any_node;
             assert_eq!(store.apply("machine", Bytes::new()).await, Ok("served".into()));
@@ -133,7 +131,7 @@ fn overloaded_store_is_reported_as_busy() {
 fn caller_reads_the_wording_of_its_own_release() {
     let full = format!("{} [code: not-applied]", StoreError::StorageFull);
     let unlisted = "any other error [code: indeterminate]";
-    for (sent, expected) in [(STORAGE_FULL_OF_0_1_3, full.as_str()), (unlisted, unlisted)] {
+    for (sent, expected) in [(STORAGE_FULL, full.as_str()), (unlisted, unlisted)] {
         with_hosts(1, async |world, hosts| {
             let clients = start(world, hosts, sent).await?;
             let result = clients.of_failing_node.apply("machine", Bytes::new()).await;

@@ -185,7 +185,6 @@ mod tests {
     use super::{OwnCredential, is_tls, may_be_tls, refusal};
     use std::time::Duration;
 
-    /// 0.1.4 requires the phrase at the start of the text.
     #[test]
     fn refusal_of_plaintext_starts_with_its_frozen_phrase() {
         // The text follows the length and the type of the frame, the reason, two versions and its own length.

@@ -10,7 +10,7 @@ use crate::engine::rpc::Rpc;
 use crate::engine::{CloseReason, Output, Refusal, Stage, Undeliverable, rpc};
 use crate::id::{Life, LinkId, NodeId};
 use crate::session::{Resume, Resumed};
-use crate::wire::{ENCRYPTED, Frame, Hello, INTERESTS, MAX_VERSION, MIN_VERSION, OVERDRAFT, VOTE};
+use crate::wire::{ENCRYPTED, Frame, Hello, MAX_VERSION, MIN_VERSION, OVERDRAFT, VOTE};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -270,7 +270,6 @@ pub(crate) fn on_resume(env: &mut Env, rpc: &mut Rpc, id: LinkId, down: Option<u
     }
     let features = env.links[&id].features;
     peer.session.set_overdraft(features & OVERDRAFT != 0 && env.config.has_adaptive_channels());
-    peer.session.set_interests(features & INTERESTS != 0);
     // The peer has switched to this link, so the links that it replaced can be closed.
     close_drained(env, life);
     let Some(peer) = env.peers.get_mut(&life.node) else { return };
