@@ -151,8 +151,13 @@ impl<K: Kind> Run<'_, K> {
     async fn lose_disk(&self, node: usize) -> Result {
         self.settle().await?;
         self.tally.with(|tally| tally.has_lost_disk = true);
-        swap_disk(&self.hosts[node], &Image::new())?;
-        self.world.sleep(10 * SECOND).await;
+        let store = &self.nodes[node].instance.store;
+        let old_id = store.disk_id().await?;
+        // The error can hit another file than the journal, and the node then continues on deleted files.
+        while !store.disk_id().await.is_ok_and(|id| id != old_id) {
+            swap_disk(&self.hosts[node], &Image::new())?;
+            self.world.sleep(10 * SECOND).await;
+        }
         self.settle().await
     }
 
