@@ -98,8 +98,8 @@ impl Backup {
             }
             BackupError::File { why } => self.cannot_write(why),
             BackupError::Down { .. } => Failure::not_found(format!(
-                "cannot take a backup: {error}. If you have removed that kind from the program, backups omit it \
-                 once its last node has stopped gracefully, or by default 24 h after that node was killed"
+                "cannot take a backup: {error}. If you have removed that kind from the program, backups \
+                 omit it once its last node has stopped gracefully, or by default 24 h after it was killed"
             )),
             _ => explain(error).context("cannot take a backup"),
         }

@@ -42,7 +42,8 @@ struct Selection {
     missing: Vec<String>,
 }
 
-/// Returns for how long a node has been gone. One that went before the queried member joined ranks as earliest.
+/// Returns for how long a node has been gone. One that went before the queried member joined ranks as
+/// the earliest.
 fn absence(node: &KnownNode) -> Duration {
     if matches!(node.state, NodeState::Member | NodeState::Suspected) {
         return Duration::ZERO;
@@ -200,7 +201,8 @@ impl Backups {
         members.sort_by_key(|member| member.boot);
         for member in members.into_iter().take(MAX_QUERIED) {
             let Ok(mut nodes) = self.cluster.nodes_of(member.id).await else { continue };
-            // Where the order is unknown, a failed node counts as the last, so no crash passes for a retirement.
+            // Where the order is unknown, a failed node counts as the last, so that no crash passes for a
+            // retirement.
             nodes.sort_by_key(|node| (absence(node), node.state == NodeState::Left));
             for node in nodes {
                 let state = if node.state == NodeState::Left { KindState::Left } else { KindState::Down };

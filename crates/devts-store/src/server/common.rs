@@ -79,7 +79,8 @@ pub(super) struct Common {
     pub(super) transfer: Weak<Transfer>,
     pub(super) note_writer: NoteWriter,
     pub(super) departure: Departure,
-    /// The index up to which the Raft log was committed and durable when the disk failed, until it is reopened.
+    /// The index up to which the Raft log was committed and durable when the disk failed, until it is
+    /// reopened.
     pub(super) index_before_failure: u64,
 
     // What the node has measured and reported.

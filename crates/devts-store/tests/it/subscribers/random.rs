@@ -1,4 +1,5 @@
-//! Subscribers on every node, while random seeds draw crashes, disk errors, lost disks, snapshots and restores.
+//! Subscribers on every node, while random seeds draw crashes, disk errors, lost disks, snapshots and
+//! restores.
 //!
 //! The property: each event continues the chain of its subscriber, unless `Lagged` has come before it. No
 //! index repeats, except at a `Lagged` after a lost disk. Every subscriber finally gets the last command.
