@@ -16,7 +16,7 @@ use super::context::Cx;
 use super::diverged;
 use super::known::Known;
 use super::leader_feed::LeaderFeed;
-use super::loading::watch_loading;
+use super::loading::{LOADING, watch_loading};
 use super::marks::Mark;
 use super::member::{Member, Origin};
 use super::notes::Notes;
@@ -62,7 +62,7 @@ impl Server {
             }
             self.common.leader_feed = LeaderFeed::of(cx);
             self.common.machine.announcer.attach(cx);
-            name_turn(cx, "loading the store's state");
+            name_turn(cx, LOADING);
             // The id of a new disk depends on the machine's files, so they are opened first.
             let Common { host, directory, machine, .. } = &mut self.common;
             machine.triage.skips.request(cx.skipped_commands());

@@ -3,11 +3,17 @@
 use devts::rt::{Disk, File, Lock};
 use std::io::{self, Read};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 /// A counter of bytes. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Activity(Arc<AtomicU64>);
+pub(crate) struct Activity(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    bytes: AtomicU64,
+    is_waiting_for_lock: AtomicBool,
+}
 
 impl Activity {
     pub(crate) fn add(&self, bytes: usize) {
@@ -16,11 +22,16 @@ impl Activity {
 
     /// Like `add`, for more bytes than may fit in memory.
     pub(crate) fn add_large(&self, bytes: u64) {
-        self.0.fetch_add(bytes, Relaxed);
+        self.0.bytes.fetch_add(bytes, Relaxed);
     }
 
     pub(crate) fn bytes(&self) -> u64 {
-        self.0.load(Relaxed)
+        self.0.bytes.load(Relaxed)
+    }
+
+    /// Returns whether the latest attempt to lock a watched disk found that another node holds the lock.
+    pub(crate) fn is_waiting_for_lock(&self) -> bool {
+        self.0.is_waiting_for_lock.load(Relaxed)
     }
 
     /// Wraps a reader so that its reads count.
@@ -76,7 +87,10 @@ impl Disk for Counted<Arc<dyn Disk>> {
     }
 
     fn lock(&self, name: &str) -> io::Result<Lock> {
-        self.inner.lock(name)
+        let result = self.inner.lock(name);
+        let is_in_use = result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
+        self.activity.0.is_waiting_for_lock.store(is_in_use, Relaxed);
+        result
     }
 
     fn make_private(&self, name: &str) -> io::Result<()> {

@@ -8,7 +8,7 @@ use devts::{Error, Node, Process, Result};
 use devts_nodes::Services;
 use devts_nodes::backup::Backups;
 use devts_store::{At, Machine, Store, StoreHandle};
-use futures_util::future::select;
+use futures_util::future::{join, select};
 use serde::{Deserialize, Serialize};
 use std::pin::pin;
 
@@ -147,6 +147,43 @@ fn slow_restart_is_logged_as_the_loading_of_the_state() {
         Instance::start_expecting(&host, 1).await?;
         let lines = logs::lines("slow turn");
         assert!(lines.len() == 1 && lines[0].contains("`loading the store's state` has run"), "{lines:?}");
+        Ok(())
+    });
+}
+
+#[test]
+fn wait_for_a_locked_directory_is_not_logged_as_loading() {
+    for name in ["lock", ".machine-lock"] {
+        with_hosts(1, async |world, hosts| {
+            Instance::start_expecting(&hosts[0], 1).await?.fill(1).await?;
+            let host = power_cycle(world, &hosts[0]);
+            let _lock = directory(&host, "store").lock(name)?;
+            logs::capture();
+            assert!(Instance::start_expecting(&host, 1).await.is_err());
+            assert_eq!(logs::count("waiting for it to stop and release the lock"), 1);
+            assert_eq!(logs::lines("loading"), [""; 0], "{name}");
+            assert_eq!(logs::count("slow turn: `waiting for the lock of the store's directory`"), 1);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn loading_is_timed_from_the_release_of_the_lock() {
+    with_hosts(1, async |world, hosts| {
+        Instance::start_expecting(&hosts[0], 1).await?.fill(1).await?;
+        let host = power_cycle(world, &hosts[0]);
+        let lock = directory(&host, "store").lock("lock")?;
+        logs::capture();
+        let release = async {
+            world.sleep(8 * SECOND).await;
+            assert_eq!(logs::lines("loading"), [""; 0]);
+            set_sync_time(&host, 3000);
+            drop(lock);
+        };
+        join(Instance::start_expecting(&host, 1), release).await.0?;
+        let lines = logs::lines("loading");
+        assert!(lines.first().is_some_and(|line| line.contains("still loading after 5 s")), "{lines:?}");
         Ok(())
     });
 }

@@ -9,7 +9,7 @@ use crate::server::Server;
 use crate::server::common::Directory;
 use crate::server::context::{Callback, Cx};
 use crate::server::epoch::Turn;
-use crate::server::loading::watch_loading;
+use crate::server::loading::{LOADING, WAITING_FOR_LOCK, watch_loading};
 use crate::server::phase::Fault;
 use crate::server::polled::Polled;
 use crate::storage::activity::Activity;
@@ -17,6 +17,7 @@ use crate::storage::progress::Remembered;
 use crate::storage::temporary::Purpose;
 use crate::support::logging::{log_line, with_store_name};
 use crate::support::sync::lock;
+use devts::__private::name_turn;
 use devts::data::DataError;
 use devts::errors::JoinError;
 use devts::toolkit::{extension, unblock_disk};
@@ -124,7 +125,9 @@ impl Worker {
                 _ => DataError::Io { file: LOCK.into(), source },
             })
         };
+        name_turn(cx, WAITING_FOR_LOCK);
         let locked = cx.open_when_unlocked(directory.path.clone(), take_lock).await;
+        name_turn(cx, LOADING);
         let lock = locked.map_err(|source| JoinError::Data { directory: directory.path.clone(), source })?;
         let temporary = directory.temporary.clone();
         let progress = activity.clone();
