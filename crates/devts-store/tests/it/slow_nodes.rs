@@ -55,6 +55,27 @@ fn leader_with_a_slow_disk_hands_over() {
     }
 }
 
+#[test]
+#[ignore = "slow"]
+fn health_gauge_tells_slow_behind_and_failed_replicas_apart() {
+    for level in 1..=3 {
+        with_hosts(4, async |world, hosts| {
+            let (nodes, leader) = start(world, &hosts[..3]).await?;
+            let weak = (leader + 1) % 3;
+            match level {
+                1 => set_sync_time(&hosts[weak], 50),
+                2 => nodes[weak].set_cost(&hosts[weak], 63),
+                _ => nodes[weak].before("apply", hang_once(&hosts[weak], 200)),
+            }
+            balance(world, &[&nodes[leader]], 80).await;
+            assert_eq!(nodes[weak].gauge("devts_store_slow").await, 1);
+            assert_eq!(nodes[weak].gauge("devts_store_health").await, level);
+            assert_eq!(nodes[leader].gauge("devts_store_health").await, 0);
+            Ok(())
+        });
+    }
+}
+
 /// This is how the `apply` of a `Machine` hangs.
 #[test]
 fn peers_report_a_replica_whose_turn_hangs_and_give_its_vote_to_a_spare() {
