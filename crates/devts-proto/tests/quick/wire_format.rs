@@ -180,6 +180,17 @@ fn predecessor_hint_matches_golden_bytes() {
 }
 
 #[test]
+fn emitters_hint_matches_golden_bytes() {
+    let origin = devts_proto::Life { node: devts_proto::NodeId::new(7).unwrap(), boot: 9 };
+    let emitter = devts_proto::emitter::Emitter { origin, last: 5, time: 10, kind: 3, names: vec![1, 2] };
+    let body = bytes(
+        "01 0700000000000000 0900000000000000 0500000000000000 0a00000000000000 0300000000000000 \
+         02 01000000 02000000",
+    );
+    assert_golden_hint(Hint::Emitters(vec![emitter]), 0xce, seal(0xce, &body));
+}
+
+#[test]
 fn expired_hint_matches_golden_bytes() {
     let origin = devts_proto::Life { node: devts_proto::NodeId::new(7).unwrap(), boot: 9 };
     let hint = Hint::Expired { has_state: true, positions: vec![(origin, 5)] };

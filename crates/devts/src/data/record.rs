@@ -374,7 +374,7 @@ fn get_entries(bytes: &mut Bytes, count: Option<u16>) -> Option<Vec<TypeEntry>> 
 
 #[cfg(test)]
 mod tests {
-    use super::{Record, Records, Run, StoredState, next};
+    use super::{Emitter, Record, Records, Run, StoredState, next};
     use crate::event_set::{EventSet, Gap};
     use bytes::Bytes;
     use devts_proto::claim::TypeEntry;
@@ -426,6 +426,24 @@ mod tests {
             ]
         );
         assert!(bytes.is_empty());
+    }
+
+    /// Directories of 0.1.6 contain these bytes.
+    #[test]
+    fn emitters_match_their_sample() {
+        let numbers = |numbers: &[u64]| numbers.iter().flat_map(|number| number.to_le_bytes()).collect();
+        let parts: [Vec<u8>; 5] = [
+            vec![7, 78, 0, 0, 0],
+            numbers(&[1, 7, 2, 1]),
+            vec![1],
+            numbers(&[1, 7, 5, 10, 3]),
+            vec![1, 9, 0, 0, 0],
+        ];
+        let emitters = vec![Emitter { origin: life(1), last: 5, time: 10, kind: 3, names: vec![9] }];
+        let mut records = Records::default();
+        records.emitters(&emitters);
+        assert_eq!(records.bytes, parts.concat());
+        assert_eq!(next(&mut parts.concat().into()), Some(Record::Emitters(emitters)));
     }
 
     #[test]

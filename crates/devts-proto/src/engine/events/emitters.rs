@@ -106,3 +106,32 @@ impl EventDelivery {
 fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{Emitter, Emitters, MAX_EMITTERS};
+    use crate::{Instant, Life, NodeId};
+    use core::time::Duration;
+
+    fn emitter(boot: u64, last: u64) -> Emitter {
+        let origin = Life { node: NodeId::new(1).unwrap(), boot };
+        Emitter { origin, last, time: boot, kind: 0, names: Vec::new() }
+    }
+
+    fn learned(summaries: impl IntoIterator<Item = Emitter>) -> Vec<Emitter> {
+        let mut emitters = Emitters::new(Instant::from_origin(Duration::ZERO), emitter(0, 0).origin);
+        emitters.learn(summaries.into_iter().collect());
+        emitters.iter().cloned().collect()
+    }
+
+    #[test]
+    fn summary_that_covers_the_most_events_is_kept() {
+        assert_eq!(learned([3, 5, 4, u64::MAX].map(|last| emitter(1, last))), [emitter(1, 5)]);
+    }
+
+    #[test]
+    fn oldest_summary_is_evicted() {
+        let kept = learned((0..=MAX_EMITTERS as u64).rev().map(|boot| emitter(boot, 1)));
+        assert_eq!((kept.len(), &kept[0]), (MAX_EMITTERS, &emitter(1, 1)));
+    }
+}
