@@ -38,8 +38,8 @@ pub struct Emitter {
 }
 
 impl Emitter {
-    /// Summarizes events from the type table that has preceded them. Returns `None` if the table does not name
-    /// the origin's kind.
+    /// Summarizes events from the type table that has preceded them. Returns `None` if the table does not
+    /// name the origin's kind.
     pub fn from_table(origin: Life, last: u64, time: u64, table: &[TypeEntry]) -> Option<Emitter> {
         let (kind, types) = table.split_first().filter(|(first, _)| first.codec == ABOUT_ORIGIN)?;
         let markers = types.iter().filter(|entry| entry.codec == ABOUT_ORIGIN);

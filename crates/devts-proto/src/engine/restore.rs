@@ -181,14 +181,15 @@ impl Engine {
         self.events.emitters.learn(emitters);
     }
 
-    /// Makes the engine report a gap for an expired origin if `is_needed` accepts its summary, and if its events
-    /// may have followed the first process of this node, which had the boot number `first_boot`.
+    /// Makes the engine report a gap for an expired origin if `is_needed` accepts its summary, and if its
+    /// events may have followed the first process of this node, which had the boot number `first_boot`.
     #[doc(hidden)]
     pub fn set_needs(&mut self, first_boot: u64, is_needed: impl Fn(&Emitter) -> bool + Send + 'static) {
         self.events.needs = Some(Needs { first_boot, is_needed: Box::new(is_needed) });
     }
 
-    /// Returns whether, by [`Engine::set_needs`], this node needs the events of an expired origin up to `last`.
+    /// Returns whether, by [`Engine::set_needs`], this node needs the events of an expired origin up to
+    /// `last`.
     #[doc(hidden)]
     pub fn needs_events(&self, origin: Life, last: u64) -> bool {
         self.events.needs(origin, last)

@@ -1,9 +1,9 @@
 //! Decides which events are a gap, among those that precede a join or whose emitter has expired.
 //!
 //! The first node of a kind skips the events before its join, and its state counts as containing them. An
-//! earlier node of that kind would trust this when it returns. It would restore the state, lose the effects that
-//! it had, and report no gap for those that it has missed. The events are therefore a gap unless the members can
-//! rule out an earlier node.
+//! earlier node of that kind would trust this when it returns. It would restore the state, lose the effects
+//! that it had, and report no gap for those that it has missed. The events are therefore a gap unless the
+//! members can rule out an earlier node.
 
 use super::Driver;
 use crate::members::kind::KindTag;
@@ -81,8 +81,8 @@ impl Driver {
         self.engine.known().filter(|known| known.claim.kind == self.engine.me().kind)
     }
 
-    /// Returns whether the cluster is older than its members' memory. They forget a node after `forget_after`,
-    /// and when they all restart. Boot numbers are wall-clock times.
+    /// Returns whether the cluster is older than its members' memory. They forget a node after
+    /// `forget_after`, and when they all restart. Boot numbers are wall-clock times.
     fn may_have_forgotten_nodes(&self, baseline: &Vector) -> bool {
         let Some(oldest_member) = self.engine.known().map(|known| known.claim.life.boot).min() else {
             return false;

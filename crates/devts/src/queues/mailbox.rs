@@ -72,8 +72,8 @@ pub(crate) struct JoinPoint {
     pub(crate) is_needed_as_donor: bool,
 }
 
-/// Whether a node of the joiner's kind has had a state. That decides which events before the join are a gap, if
-/// the joiner cannot obtain a snapshot.
+/// Whether a node of the joiner's kind has had a state. That decides which events before the join are a gap,
+/// if the joiner cannot obtain a snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum EarlierState {
     /// The joiner is the first node of its kind, or takes no snapshots. No event is a gap.

@@ -161,7 +161,8 @@ fn restore(engine: &mut Engine, stored: &mut Recovered) {
     engine.restore(&positions);
     stored.event_set.forgotten.in_order().for_each(|(origin, last)| engine.restore_forgotten(origin, last));
     stored.ages.iter().for_each(|(origin, age)| engine.restore_age(*origin, *age));
-    // The journal can still have events of a forgotten origin, and a peer may request them before they are dropped.
+    // The journal can still have events of a forgotten origin, and a peer may request them before they are
+    // dropped.
     let origins = engine.vector();
     for (origin, types) in stored.types.iter().filter(|(origin, _)| origins.contains_key(origin)) {
         engine.restore_types(*origin, types.clone());

@@ -1,8 +1,8 @@
 //! Remembers what each origin has emitted, for longer than its events, its types and its membership record.
 //!
 //! A node that has missed an origin altogether can then tell whether those events concerned it, and whether
-//! they followed its first join. Nodes exchange these summaries at the start of each link, so the cluster keeps
-//! them when all its members are replaced. A summary does not mean that its holder has had the events.
+//! they followed its first join. Nodes exchange these summaries at the start of each link, so the cluster
+//! keeps them when all its members are replaced. A summary does not mean that its holder has had the events.
 
 use super::EventDelivery;
 use crate::emitter::Emitter;
@@ -25,8 +25,8 @@ const PER_FRAME: usize = 64;
 pub(crate) struct Emitters {
     /// Each summary, with the length of the type table from which this node has made it, or else 0.
     summaries: SortedMap<Life, (Emitter, usize)>,
-    /// When this process started, on the engine's clock and as a boot number. Together they give the wall-clock
-    /// time.
+    /// When this process started, on the engine's clock and as a boot number. Together they give the
+    /// wall-clock time.
     started: (Instant, u64),
 }
 
@@ -83,8 +83,8 @@ impl Emitters {
 impl EventDelivery {
     /// Extends the summary of `origin` to the event `last`.
     ///
-    /// This node's copy of the origin's type table must be complete up to that event. It is if the event, or the
-    /// origin's own skip, has arrived on a link. It need not be after a join, a gap or a snapshot.
+    /// This node's copy of the origin's type table must be complete up to that event. It is if the event, or
+    /// the origin's own skip, has arrived on a link. It need not be after a join, a gap or a snapshot.
     pub(crate) fn summarize(&mut self, now: Instant, origin: Life, last: u64) {
         let Some(table) = self.types.get(&origin) else { return };
         let time = self.emitters.wall_clock(now);

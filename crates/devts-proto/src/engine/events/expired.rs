@@ -64,9 +64,9 @@ impl EventDelivery {
         }
     }
 
-    /// Returns the positions that this node knows only from summaries, because the members had forgotten their
-    /// origins when it joined. Such an origin need not count as expired here: a returning node may have brought
-    /// its earlier events back.
+    /// Returns the positions that this node knows only from summaries, because the members had forgotten
+    /// their origins when it joined. Such an origin need not count as expired here: a returning node may have
+    /// brought its earlier events back.
     fn only_heard_of(&self, env: &Env) -> Vec<(Life, u64)> {
         let old = self.emitters.older_than(env.now, env.config.forget_after);
         let positions = old.map(|emitter| (emitter.origin, emitter.last));

@@ -181,8 +181,8 @@ impl Dispatch {
         self.transfer.search = Some(search);
     }
 
-    /// A donor that has departed without a response may have had a state, even if it was not ready: it may have
-    /// stepped aside.
+    /// A donor that has departed without a response may have had a state, even if it was not ready: it may
+    /// have stepped aside.
     fn note_departed_donors(&mut self, view: &View, search: &Search) {
         let has_departed =
             |donor: &Life| view.member(donor.node).is_none_or(|member| member.life() != *donor);
@@ -353,8 +353,8 @@ impl Dispatch {
             Purpose::Join => {
                 self.enter().await;
                 if self.joined {
-                    // Recovery would stop at the hole that skipped events leave. And without any record, the next
-                    // process would take itself for the first, and skip what it has missed.
+                    // Recovery would stop at the hole that skipped events leave. And without any record, the
+                    // next process would take itself for the first, and skip what it has missed.
                     if skipped || is_first_start {
                         self.checkpoint();
                     }
@@ -384,8 +384,8 @@ impl Dispatch {
     }
 
     /// Skips the events that were emitted before the join, because they will never arrive. They are recorded
-    /// as gaps if the cluster may have had a state, but no member supplied it. Returns whether any events were
-    /// skipped.
+    /// as gaps if the cluster may have had a state, but no member supplied it. Returns whether any events
+    /// were skipped.
     fn skip_events_before_join(&mut self, restored: bool) -> bool {
         let gaps: Vec<Gap> = self.missed_events().collect();
         for (origin, last) in std::mem::take(&mut self.transfer.join.baseline) {
@@ -397,7 +397,8 @@ impl Dispatch {
             self.advance_to(gap.origin, gap.last);
             let is_needed = self.transfer.join.needed.contains(&gap.origin);
             let is_missed = match self.transfer.join.earlier_state {
-                // A donor need not cover expired origins, and may not have noticed yet that it has missed them.
+                // A donor need not cover expired origins, and may not have noticed yet that it has missed
+                // them.
                 _ if restored => is_needed,
                 EarlierState::None => false,
                 EarlierState::Possible => is_needed,

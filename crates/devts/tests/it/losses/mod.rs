@@ -1,9 +1,9 @@
 //! Every event is either handled or reported as missing.
 //!
-//! Each random seed draws a [plan] for a cluster of users' [nodes], with absences beyond `forget_after`, empty
-//! replacements, old disks that return, partitions, and nodes that step aside. The [simulation] plays it on
-//! [hosts], and keeps the [records] that the [oracles] judge whenever the cluster has come to rest.
-//! The [scenarios] are plans for the losses that this search has found.
+//! Each random seed draws a [plan] for a cluster of users' [nodes], with absences beyond `forget_after`,
+//! empty replacements, old disks that return, partitions, and nodes that step aside. The [simulation] plays
+//! it on [hosts], and keeps the [records] that the [oracles] judge whenever the cluster has come to rest. The
+//! [scenarios] are plans for the losses that this search has found.
 
 mod hosts;
 mod nodes;

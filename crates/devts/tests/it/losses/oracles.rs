@@ -1,8 +1,8 @@
 //! The rules for a node that is ready in a cluster at rest, and their exclusions.
 //!
-//! The plans never draw these accepted faults: a copy of a volume, a state that changes without an event, and a
-//! clock that jumps. A state without `merge` may diverge, if its node reports the gap. No node has to account for
-//! an event of which no member has a trace.
+//! The plans never draw these accepted faults: a copy of a volume, a state that changes without an event, and
+//! a clock that jumps. A state without `merge` may diverge, if its node reports the gap. No node has to
+//! account for an event of which no member has a trace.
 
 use super::nodes::{EventId, Kind};
 use super::plan::{DAY, SLACK};
@@ -43,9 +43,9 @@ fn is_in_an_earlier_state(records: &Records, node: &NodeRecord, id: EventId) -> 
         && records.nodes_of(node.kind).any(|earlier| earlier.settled.contains(&id))
 }
 
-/// An exclusion: while `node` was away, a replica joined after the event, through members that had no trace of
-/// the time before that absence. The replica was then the first of its kind as far as any member could know, so
-/// its state counts as containing the event.
+/// An exclusion: while `node` was away, a replica joined after the event, through members that had no trace
+/// of the time before that absence. The replica was then the first of its kind as far as any member could
+/// know, so its state counts as containing the event.
 fn precedes_a_fresh_start(records: &Records, node: &NodeRecord, event: &Emission) -> bool {
     let stops = records.processes_of(node).filter_map(|run| run.ended);
     let left = stops.filter(|ended| *ended < event.at).max().unwrap_or(node.first_join().at);
@@ -78,9 +78,9 @@ fn avoidable_false_gaps(records: &Records, node: &NodeRecord) -> Vec<EventId> {
     node.gaps.iter().filter(is_avoidable).filter_map(first_event).collect()
 }
 
-/// Without a snapshot, a joiner reports all events that an earlier state of its kind may contain. Later, a node
-/// reports all missing events of the emitters that have not expired, and those in the state of a running replica
-/// that it cannot take.
+/// Without a snapshot, a joiner reports all events that an earlier state of its kind may contain. Later, a
+/// node reports all missing events of the emitters that have not expired, and those in the state of a running
+/// replica that it cannot take.
 fn is_accepted(records: &Records, node: &NodeRecord, report: &Report) -> bool {
     if report.at == node.first_join().at {
         may_replace_a_state(records, node)
@@ -93,8 +93,8 @@ fn is_accepted(records: &Records, node: &NodeRecord, report: &Report) -> bool {
     }
 }
 
-/// Returns whether the members know, or must assume, that a new node is not the first of its kind. They assume
-/// it for a node with data, if they no longer remember the node of an emitter.
+/// Returns whether the members know, or must assume, that a new node is not the first of its kind. They
+/// assume it for a node with data, if they no longer remember the node of an emitter.
 fn may_replace_a_state(records: &Records, node: &NodeRecord) -> bool {
     let joined = node.first_join().at;
     let is_member = |id| records.processes.iter().any(|(life, run)| life.node == id && run.includes(joined));

@@ -96,8 +96,8 @@ impl Outcome {
     }
 }
 
-/// After 100 hours, only members that never met the emitter are left, and they have joined after the others had
-/// forgotten it.
+/// After 100 hours, only members that never met the emitter are left, and they have joined after the others
+/// had forgotten it.
 #[test]
 fn node_that_was_away_for_days_reports_the_events_of_an_emitter_that_it_never_met() {
     for hours in [28, 60, 100] {
