@@ -1,8 +1,8 @@
 //! Remembers what each origin has emitted, for longer than its events, its types and its membership record.
 //!
 //! A node that has missed an origin altogether can then tell whether those events concerned it, and whether
-//! they followed its first join. Nodes exchange these summaries at the start of each link, so the cluster keeps
-//! them when all its members are replaced. A summary does not mean that its holder has had the events.
+//! they followed its first join. Nodes exchange these summaries at the start of each link, so the cluster
+//! keeps them when all its members are replaced. A summary does not mean that its holder has had the events.
 
 use super::EventDelivery;
 use crate::emitter::Emitter;
@@ -25,8 +25,8 @@ const PER_FRAME: usize = 64;
 pub(crate) struct Emitters {
     /// Each summary, with the length of the type table from which this node has made it, or else 0.
     summaries: SortedMap<Life, (Emitter, usize)>,
-    /// When this process started, on the engine's clock and as a boot number. Together they give the wall-clock
-    /// time.
+    /// When this process started, on the engine's clock and as a boot number. Together they give the
+    /// wall-clock time.
     started: (Instant, u64),
 }
 
@@ -83,8 +83,8 @@ impl Emitters {
 impl EventDelivery {
     /// Extends the summary of `origin` to the event `last`.
     ///
-    /// This node's copy of the origin's type table must be complete up to that event. It is if the event, or the
-    /// origin's own skip, has arrived on a link. It need not be after a join, a gap or a snapshot.
+    /// This node's copy of the origin's type table must be complete up to that event. It is if the event, or
+    /// the origin's own skip, has arrived on a link. It need not be after a join, a gap or a snapshot.
     pub(crate) fn summarize(&mut self, now: Instant, origin: Life, last: u64) {
         let Some(table) = self.types.get(&origin) else { return };
         let time = self.emitters.wall_clock(now);
@@ -105,4 +105,33 @@ impl EventDelivery {
 
 fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Emitter, Emitters, MAX_EMITTERS};
+    use crate::{Instant, Life, NodeId};
+    use core::time::Duration;
+
+    fn emitter(boot: u64, last: u64) -> Emitter {
+        let origin = Life { node: NodeId::new(1).unwrap(), boot };
+        Emitter { origin, last, time: boot, kind: 0, names: Vec::new() }
+    }
+
+    fn learned(summaries: impl IntoIterator<Item = Emitter>) -> Vec<Emitter> {
+        let mut emitters = Emitters::new(Instant::from_origin(Duration::ZERO), emitter(0, 0).origin);
+        emitters.learn(summaries.into_iter().collect());
+        emitters.iter().cloned().collect()
+    }
+
+    #[test]
+    fn summary_that_covers_the_most_events_is_kept() {
+        assert_eq!(learned([3, 5, 4, u64::MAX].map(|last| emitter(1, last))), [emitter(1, 5)]);
+    }
+
+    #[test]
+    fn oldest_summary_is_evicted() {
+        let kept = learned((0..=MAX_EMITTERS as u64).rev().map(|boot| emitter(boot, 1)));
+        assert_eq!((kept.len(), &kept[0]), (MAX_EMITTERS, &emitter(1, 1)));
+    }
 }
