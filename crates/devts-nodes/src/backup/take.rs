@@ -15,16 +15,17 @@ use devts::{Node, NodeId};
 use devts_store::internal::resume::through_outage;
 use devts_store::internal::{ArchiveWriter, Section};
 use futures_util::future::join;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The number of members that are asked for the nodes that are down, if the first ones do not respond.
+/// The number of old instances that are queried for the nodes that are down, if the first ones do not
+/// respond.
 const MAX_QUERIED: usize = 3;
 
 /// Whether a kind has a running node, or else how its last node has gone.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum KindState {
-    /// It has left gracefully, as it does when a service stops using the kind.
+    /// The last node has left gracefully, as it does when a service stops using the kind.
     Left,
     Down,
     Running,
@@ -121,7 +122,7 @@ impl Backups {
         file: Option<Box<dyn File>>,
     ) -> ErasedFuture<'_, Result<Backup, BackupError>> {
         ErasedFuture::new(async move {
-            let Selection { included, others, mut omitted, mut missing } = self.select_kinds().await;
+            let Selection { included, others, mut omitted, mut missing } = self.select_kinds().await?;
             let mut states = Vec::new();
             for kind in others {
                 let taken = self.take_state(&kind, is_stale).await?;
@@ -154,8 +155,8 @@ impl Backups {
         })
     }
 
-    async fn select_kinds(&self) -> Selection {
-        let kinds = self.known_kinds().await;
+    async fn select_kinds(&self) -> Result<Selection, BackupError> {
+        let kinds = self.known_kinds().await?;
         let has_store = !self.store_kinds().is_empty();
         let has_map = kinds.iter().any(|(kind, state)| {
             *state == KindState::Running && Section::is_map_kind(kind) && self.includes(kind)
@@ -188,29 +189,44 @@ impl Backups {
             let first = self.members(kind).into_iter().next();
             (Section::is_map_kind(kind), first.map(|member| member.address) != Some(self.preferred))
         });
-        Selection { included, others, omitted, missing }
+        Ok(Selection { included, others, omitted, missing })
     }
 
     /// Returns all node kinds that the cluster remembers, so that a kind that is down is not overlooked.
-    async fn known_kinds(&self) -> BTreeMap<String, KindState> {
+    async fn known_kinds(&self) -> Result<BTreeMap<String, KindState>, BackupError> {
         let view = self.cluster.view();
         let mut kinds: BTreeMap<_, _> =
             view.iter().map(|member| (member.kind.clone(), KindState::Running)).collect();
-        let mut members: Vec<_> = view.iter().filter(|member| !member.is_guest()).collect();
-        // A member can only order the departures that it has seen, and the oldest one has seen the most.
-        members.sort_by_key(|member| member.boot);
-        for member in members.into_iter().take(MAX_QUERIED) {
-            let Ok(mut nodes) = self.cluster.nodes_of(member.id).await else { continue };
-            // Where the order is unknown, a failed node counts as the last, so that no crash passes for a
-            // retirement.
-            nodes.sort_by_key(|node| (absence(node), node.state == NodeState::Left));
-            for node in nodes {
-                let state = if node.state == NodeState::Left { KindState::Left } else { KindState::Down };
-                kinds.entry(node.kind).or_insert(state);
-            }
-            break;
+        let mut nodes = self.known_nodes().await?;
+        // Where the order is unknown, a failed node counts as the last, so that no crash passes for a
+        // retirement.
+        nodes.sort_by_key(|node| (absence(node), node.state == NodeState::Left));
+        for node in nodes {
+            let state = if node.state == NodeState::Left { KindState::Left } else { KindState::Down };
+            kinds.entry(node.kind).or_insert(state);
         }
-        kinds
+        Ok(kinds)
+    }
+
+    /// Returns the nodes that the oldest responding instance remembers. An instance can only order the
+    /// departures that it has seen, and the oldest one has seen the most.
+    async fn known_nodes(&self) -> Result<Vec<KnownNode>, BackupError> {
+        let view = self.cluster.view();
+        let mut members: Vec<_> = view.iter().filter(|member| !member.is_guest()).collect();
+        members.sort_by_key(|member| member.boot);
+        let mut addresses = BTreeSet::new();
+        members.retain(|member| {
+            addresses.insert(member.address)
+                && (addresses.len() <= MAX_QUERIED || member.address == self.preferred)
+        });
+        let mut failure = BackupError::NoNodes;
+        for member in members {
+            match self.cluster.nodes_of(member.id).await {
+                Ok(nodes) => return Ok(nodes),
+                Err(error) => failure = BackupError::request(&member.kind)(error),
+            }
+        }
+        Err(failure)
     }
 
     async fn add_store(

@@ -201,6 +201,22 @@ fn backup_fails_while_a_map_is_down() {
     });
 }
 
+#[test]
+fn backup_notices_a_map_that_is_down_although_the_oldest_instance_is_frozen() {
+    with_shop(5, &[], async |shop| {
+        shop.cluster.world().sleep(SECOND).await;
+        for at in 1..5 {
+            shop.restart(at..at + 1, if at == 4 { &["carts"] } else { &[] }, Disks::Kept).await?;
+        }
+        shop.cluster.apply(&Fault::kill(shop.cluster.machine(4).unwrap().id()))?;
+        shop.cluster.world().sleep(10 * SECOND).await;
+        shop.cluster.apply(&Fault::pause(shop.cluster.machine(0).unwrap().id(), 60 * SECOND))?;
+        let backup = shop.instance(1).await?.services.backups().take().await;
+        assert_eq!(backup.err(), Some(BackupError::Down { kind: "kv#carts".into() }));
+        Ok(())
+    });
+}
+
 /// The backup is taken by an instance that has started too late to see either node go.
 #[test]
 fn last_node_of_a_map_decides_whether_it_is_retired() {
