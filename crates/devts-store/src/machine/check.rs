@@ -22,7 +22,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 ///
 /// - After each command, every node has the same state, reply, events and pending timers as a reference
 ///   instance, even across restarts. So no timer is lost, and none fires twice.
-/// - A node neither omits nor repeats the events of a command without sending `Lagged` to its subscribers.
+/// - A node omits no events of a command without sending `Lagged` to its subscribers, and repeats none unless
+///   it has lost its Raft log.
 /// - Each command is applied at most once, and never after an error that says it was not applied.
 /// - A command or read that starts after another one has completed is ordered after it.
 /// - The commands of one node are applied in the order of their calls, unless one has waited for an upgrade
@@ -255,7 +256,11 @@ impl<M: Machine> Audit for Subscriber<M> {
     }
 
     fn on_lagged(&mut self, index: u64) {
-        self.received = index;
+        self.received = self.received.max(index); // `Lagged` alone excuses no repeat
+    }
+
+    fn on_history_lost(&mut self) {
+        self.received = 0;
     }
 }
 

@@ -18,6 +18,8 @@ pub(crate) trait Audit: Send {
     fn on_events(&mut self, index: u64);
     /// The subscriber has received `Lagged`, and continues after this index.
     fn on_lagged(&mut self, index: u64);
+    /// The next `Lagged` may have a lower index.
+    fn on_history_lost(&mut self);
 }
 
 /// The node's end of the feeds, which end when it is dropped.
@@ -87,6 +89,7 @@ impl Announcer {
     /// waits for the state, so that a subscriber can start over as soon as it gets that item.
     pub(crate) fn forget_history(&mut self) {
         self.announced = None;
+        self.audit.iter_mut().for_each(|audit| audit.on_history_lost());
     }
 
     fn send_after(&mut self, announced: u64, announcements: &[Announcement], node: &Cluster) {
