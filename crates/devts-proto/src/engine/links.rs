@@ -379,7 +379,10 @@ impl Engine {
         if self.events.is_ignored(life) {
             link.push_hint(&Hint::Ignores(true));
         }
-        self.events.emitters.send(link);
+        // A guest is no sponsor and has no state, and most guests leave within seconds.
+        if welcome.is_some() && self.env.members.alive(life.node).is_none_or(|joiner| !joiner.is_guest()) {
+            self.events.emitters.send(link);
+        }
         credit::initial_credit(&mut self.env, id);
         if needs_all {
             view_sync::send_view(&mut self.env, id);

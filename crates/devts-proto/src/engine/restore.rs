@@ -8,6 +8,7 @@ use super::join::PartialWelcome;
 use crate::claim::{Claim, TypeEntry, Vector};
 use crate::emitter::Emitter;
 use crate::id::Life;
+use crate::time::Instant;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -173,6 +174,12 @@ impl Engine {
     #[doc(hidden)]
     pub fn emitters(&self) -> Vec<Emitter> {
         self.events.emitters.iter().cloned().collect()
+    }
+
+    /// Sets the wall-clock time, since the Unix epoch, with which the summaries of origins are dated.
+    #[doc(hidden)]
+    pub fn set_wall_clock(&mut self, now: Instant, wall: Duration) {
+        self.events.emitters.set_wall_clock(now, wall);
     }
 
     /// Restores the summaries of origins.

@@ -67,7 +67,8 @@ pub enum Hint {
     /// The last event of a terminated process, according to the next process of the same node. It precedes
     /// the first event types of that next process.
     Predecessor { origin: Life, last: u64 },
-    /// Summaries of what origins have emitted, which precede a `Welcome`. The list must fit into one frame.
+    /// Summaries of what origins have emitted, ahead of `Welcome` or `Expired`. The list must fit into one
+    /// frame.
     #[doc(hidden)]
     Emitters(Vec<Emitter>),
 }

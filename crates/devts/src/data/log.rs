@@ -64,7 +64,7 @@ impl Log {
     pub(crate) fn after(stored: &Recovered) -> Log {
         let state = stored.state.as_ref().map_or(0, |state| state.bytes.len());
         let buffer =
-            Buffer { types: stored.listed_types(), since_state: stored.len, state, ..Buffer::default() };
+            Buffer { types: stored.tracked_types(), since_state: stored.len, state, ..Buffer::default() };
         Log { buffer: Mutex::new(buffer), ..Log::default() }
     }
 

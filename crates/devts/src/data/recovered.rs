@@ -26,7 +26,7 @@ pub(crate) struct Recovered {
     pub(crate) ages: SortedMap<Life, Duration>,
     /// The event types of all origins, including departed ones that the cluster no longer tracks.
     pub(crate) types: TypeTables,
-    /// The summaries of the origins, as of shortly before the last checkpoint.
+    /// The summaries of the origins as of the last checkpoint, and of those that have departed since.
     pub(crate) emitters: Vec<Emitter>,
     /// The total size of the records, in bytes.
     pub(crate) len: usize,
@@ -76,10 +76,14 @@ impl Recovered {
         positions.into_iter().filter_map(summarize).collect()
     }
 
-    /// Returns the event types of the origins that the cluster still tracks.
-    pub(crate) fn listed_types(&self) -> TypeTables {
-        let listed = self.types.iter().filter(|(origin, _)| self.event_set.listed.contains_key(origin));
-        listed.map(|(origin, types)| (*origin, types.clone())).collect()
+    /// Returns the event types of the origins that the cluster still tracks, and of the forgotten ones that
+    /// have events in the journal. A peer may request those events before the engine drops them.
+    pub(crate) fn tracked_types(&self) -> TypeTables {
+        let is_tracked = |origin: &Life| {
+            self.event_set.listed.contains_key(origin) || self.ages.get(origin) == Some(&Duration::MAX)
+        };
+        let tracked = self.types.iter().filter(|(origin, _)| is_tracked(origin));
+        tracked.map(|(origin, types)| (*origin, types.clone())).collect()
     }
 
     /// Schedules for replay the events of `run` that the state does not contain.
@@ -156,7 +160,7 @@ impl Reader {
             }
             Record::Ended { origin, age } => _ = found.ages.insert(origin, age),
             Record::Forgotten { origin, last } => found.event_set.forget(origin, last),
-            Record::Emitters(emitters) => found.emitters = emitters,
+            Record::Emitters(emitters) => found.emitters.extend(emitters),
             Record::Time(time) => self.time = time,
             Record::State(state) => self.state(state),
         }

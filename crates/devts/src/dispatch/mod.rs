@@ -250,7 +250,9 @@ impl Dispatch {
                 self.peer_events((origin, first, count), events, via).await;
             }
             Item::OwnEvents { first, last, events } => self.own_events((first, last), events).await,
-            Item::Gap { origin, first, last } => self.gap(Gap { origin, first, last }).await,
+            Item::Gap { origin, first, last, may_search } => {
+                self.gap(Gap { origin, first, last }, may_search).await
+            }
             Item::Skipped { origin, skip } => self.take_skip(origin, skip.take()),
             Item::Forgotten { origin } => self.forget_origin(origin),
             Item::Calls { from, ty, first, more } => self.calls((from, ty), first, more).await,

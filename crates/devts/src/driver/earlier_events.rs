@@ -47,6 +47,14 @@ impl Driver {
         snapshot.iter().filter(is_irrelevant).map(|(origin, _)| *origin).collect()
     }
 
+    /// Records the summary of a departed origin at once. The journal has no other trace of an ignored origin,
+    /// and a crash may precede the next checkpoint.
+    pub(super) fn store_summary(&self, origin: Life) {
+        if let (Some(log), Some(emitter)) = (&self.core.log, self.engine.emitter(origin)) {
+            log.record(|records| records.emitters(std::slice::from_ref(emitter)));
+        }
+    }
+
     /// Returns what the members know about a state of this node's kind from before its join.
     pub(super) fn earlier_state(&self, baseline: &Vector, needed: &SortedSet<Life>) -> EarlierState {
         // The kind of a node whose membership record is gone may have been this one. Its state may even have

@@ -89,7 +89,7 @@ const ROUNDS: usize = 16;
 const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often the summaries of the origins and the ages of departed ones are passed to the journal.
-const ENDED_INTERVAL: Duration = Duration::from_secs(10);
+const NOTE_ORIGINS_EVERY: Duration = Duration::from_secs(10);
 
 /// The state of the driver task.
 pub(crate) struct Driver {
@@ -156,7 +156,7 @@ pub(crate) struct Driver {
     name_watcher: NameWatcher,
     /// The time at which the periodic checks are next due.
     checks_at: Instant,
-    ended_noted: Instant,
+    origins_noted: Instant,
     #[cfg(feature = "metrics")]
     metrics: metrics::Metrics,
 }
@@ -257,7 +257,7 @@ impl Driver {
             remnants: Remnants::default(),
             name_watcher: NameWatcher::default(),
             checks_at: now + WATCHDOG_INTERVAL,
-            ended_noted: now,
+            origins_noted: now,
             #[cfg(feature = "metrics")]
             metrics: metrics::Metrics::default(),
         }
@@ -323,7 +323,8 @@ impl Driver {
         self.watch_health(now);
         self.watch_isolation(now);
         self.log_survivors(now);
-        if now >= self.ended_noted + ENDED_INTERVAL {
+        self.engine.set_wall_clock(now, self.core.runtime.wall());
+        if now >= self.origins_noted + NOTE_ORIGINS_EVERY {
             self.note_origins(now);
         }
         self.report_usage();
@@ -338,7 +339,7 @@ impl Driver {
         if let Some(log) = &self.core.log {
             log.set_origins(self.engine.ended().collect(), self.engine.emitters());
         }
-        self.ended_noted = now;
+        self.origins_noted = now;
     }
 
     // ---- Shutdown ----

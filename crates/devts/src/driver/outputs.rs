@@ -124,7 +124,10 @@ impl Driver {
                 self.pass(Item::Forgotten { origin });
             }
             Output::Ending { origin } => self.await_last_events(origin),
-            Output::Ended { origin } => self.last_events_arrived(origin),
+            Output::Ended { origin } => {
+                self.store_summary(origin);
+                self.last_events_arrived(origin);
+            }
             Output::Call { from, call, cost } => {
                 if !self.answer_query(now, from, &call, cost) {
                     self.call(now, from, call, cost);

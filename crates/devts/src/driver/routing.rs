@@ -143,8 +143,19 @@ impl Driver {
     pub(super) fn route_gap(&mut self, origin: Life, first: u64, last: u64) {
         match self.known_route(origin) {
             Some(Route::Nowhere) => self.skip_events(origin, Skip::up_to(last)),
-            _ => self.pass_in_sequence(origin, Item::Gap { origin, first, last }),
+            _ => {
+                let may_search = !self.follows_expired_gap(origin);
+                self.pass_in_sequence(origin, Item::Gap { origin, first, last, may_search });
+            }
         }
+    }
+
+    /// The engine can report thousands of expired origins at once. A search pauses the handlers and fetches
+    /// every donor's state, so only the first of them gets one. Its snapshot usually covers the others.
+    fn follows_expired_gap(&self, origin: Life) -> bool {
+        let is_expired_gap =
+            |item: &Item| matches!(item, Item::Gap { origin, .. } if self.engine.is_expired(*origin));
+        self.engine.is_expired(origin) && self.items.iter().any(is_expired_gap)
     }
 
     /// Notifies dispatch of events of `origin` that it will not get.

@@ -112,8 +112,9 @@ pub(crate) enum Item {
     Events { origin: Life, first: u64, count: u32, events: Bytes, via: Option<NodeId> },
     /// The events `first..=last` that this node emitted to all members including itself, in wire format.
     OwnEvents { first: u64, last: u64, events: Vec<u8> },
-    /// Events that no reachable member has any more.
-    Gap { origin: Life, first: u64, last: u64 },
+    /// Events that no reachable member has any more. Without `may_search`, they are reported without a search
+    /// for a snapshot.
+    Gap { origin: Life, first: u64, last: u64, may_search: bool },
     /// Events that the driver has dropped or never received, because this node has no use for them.
     Skipped { origin: Life, skip: QueuedSkip },
     /// The origin has departed and the cluster no longer tracks its events, so its bookkeeping can be

@@ -161,12 +161,7 @@ fn restore(engine: &mut Engine, stored: &mut Recovered) {
     engine.restore(&positions);
     stored.event_set.forgotten.in_order().for_each(|(origin, last)| engine.restore_forgotten(origin, last));
     stored.ages.iter().for_each(|(origin, age)| engine.restore_age(*origin, *age));
-    // The journal can still have events of a forgotten origin, and a peer may request them before they are
-    // dropped.
-    let origins = engine.vector();
-    for (origin, types) in stored.types.iter().filter(|(origin, _)| origins.contains_key(origin)) {
-        engine.restore_types(*origin, types.clone());
-    }
+    stored.tracked_types().into_iter().for_each(|(origin, types)| engine.restore_types(origin, types));
 }
 
 #[cfg(test)]

@@ -29,8 +29,6 @@ mod false_reports;
 mod feeds;
 mod following_changes;
 mod foreign_connections;
-#[path = "../../../devts-store/src/from_seeds.rs"]
-mod from_seeds;
 mod fuzzed;
 mod hangs;
 mod healing;

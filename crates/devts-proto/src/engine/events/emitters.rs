@@ -1,8 +1,9 @@
 //! Remembers what each origin has emitted, for longer than its events, its types and its membership record.
 //!
 //! A node that has missed an origin altogether can then tell whether those events concerned it, and whether
-//! they followed its first join. Nodes exchange these summaries at the start of each link, so the cluster
-//! keeps them when all its members are replaced. A summary does not mean that its holder has had the events.
+//! they followed its first join. A joiner gets these summaries from its sponsor, and all links carry them
+//! with the expired positions. So the cluster keeps them when all its members are replaced. A summary does
+//! not mean that its holder has had the events.
 
 use super::EventDelivery;
 use crate::emitter::Emitter;
@@ -25,14 +26,18 @@ const PER_FRAME: usize = 64;
 pub(crate) struct Emitters {
     /// Each summary, with the length of the type table from which this node has made it, or else 0.
     summaries: SortedMap<Life, (Emitter, usize)>,
-    /// When this process started, on the engine's clock and as a boot number. Together they give the
-    /// wall-clock time.
-    started: (Instant, u64),
+    /// A time on the engine's clock, and the wall-clock time at that moment in microseconds.
+    clock: (Instant, u64),
 }
 
 impl Emitters {
     pub(super) fn new(now: Instant, me: Life) -> Emitters {
-        Emitters { summaries: SortedMap::new(), started: (now, me.boot) }
+        Emitters { summaries: SortedMap::new(), clock: (now, me.boot) }
+    }
+
+    /// The boot number is only the first estimate, because the clock may have been wrong at the start.
+    pub(crate) fn set_wall_clock(&mut self, now: Instant, wall: Duration) {
+        self.clock = (now, micros(wall));
     }
 
     pub(crate) fn get(&self, origin: Life) -> Option<&Emitter> {
@@ -75,8 +80,8 @@ impl Emitters {
     }
 
     fn wall_clock(&self, now: Instant) -> u64 {
-        let (started, boot) = self.started;
-        boot.saturating_add(micros(now.since(started)))
+        let (set_at, wall) = self.clock;
+        wall.saturating_add(micros(now.since(set_at)))
     }
 }
 

@@ -9,7 +9,7 @@ use super::EventDelivery;
 use crate::emitter::Emitter;
 use crate::engine::env::Env;
 use crate::engine::env::link::Link;
-use crate::history::LAST_SEQUENCE;
+use crate::history::{Forgotten, LAST_SEQUENCE};
 use crate::id::{Life, LinkId};
 use crate::wire::Hint;
 use alloc::boxed::Box;
@@ -23,9 +23,9 @@ const SEND_AFTER: Duration = Duration::from_secs(10);
 /// Maximum number of positions per frame. Frames are kept small because, on a slow link, a whole frame must
 /// arrive before the peer considers this node silent.
 const PER_FRAME: usize = 256;
-/// Maximum number of origins with missed events that are stored per link. One gap is enough to trigger a
-/// snapshot transfer, and the snapshot covers the other origins.
-const MAX_MISSED: usize = 1024;
+/// Maximum number of origins with missed events that are stored per link, which is as many as a peer
+/// remembers once it has forgotten them.
+const MAX_MISSED: usize = Forgotten::MAX;
 
 /// Which events of expired origins a node needs.
 pub(crate) struct Needs {
@@ -55,18 +55,21 @@ impl EventDelivery {
         let heard_of = self.only_heard_of(env);
         for link in env.links.values_mut().filter(|link| is_due(link)) {
             link.flow.sent_expired = true;
+            self.emitters.send(link);
             for (has_state, positions) in [(self.takes_states, &expired), (false, &heard_of)] {
                 for positions in positions.chunks(PER_FRAME) {
                     link.push_hint(&Hint::Expired { has_state, positions: positions.to_vec() });
-                    link.request_write(&mut env.out);
                 }
             }
+            link.request_write(&mut env.out);
         }
     }
 
     /// Returns the positions that this node knows only from summaries, because the members had forgotten
-    /// their origins when it joined. Such an origin need not count as expired here: a returning node may have
-    /// brought its earlier events back.
+    /// their origins when it joined.
+    ///
+    /// The age of the last event decides, and not [`Self::is_expired`]. An origin counts as recent again if a
+    /// returning node brings some of its events back.
     fn only_heard_of(&self, env: &Env) -> Vec<(Life, u64)> {
         let old = self.emitters.older_than(env.now, env.config.forget_after);
         let positions = old.map(|emitter| (emitter.origin, emitter.last));
@@ -106,7 +109,10 @@ impl EventDelivery {
         (is_known || emitted_at > *first_boot) && !is_unneeded
     }
 
-    /// Reports a gap for each origin whose missed events can no longer arrive.
+    /// Reports gaps for the origins whose missed events can no longer arrive.
+    ///
+    /// The first call reports only one, because the snapshot that its gap triggers usually covers the other
+    /// origins. The next call reports all that are left.
     pub(crate) fn report_missed(&mut self, env: &mut Env) {
         let is_missed = self.is_missed();
         env.links.values_mut().for_each(move |link| link.flow.missed.retain(&is_missed));
@@ -114,13 +120,19 @@ impl EventDelivery {
         if self.takes_states && !env.members.me().ready {
             return;
         }
-        let missed: Vec<(Life, u64)> =
-            env.links.values().flat_map(|link| &link.flow.missed).copied().collect();
+        let may_arrive = |origin: &Life| env.members.is_alive(*origin) || self.repairs.contains_key(origin);
+        let missed = env.links.values().flat_map(|link| &link.flow.missed).copied();
+        let mut missed: Vec<(Life, u64)> = missed.filter(|(origin, _)| !may_arrive(origin)).collect();
+        if !core::mem::replace(&mut self.has_reported_missed, !missed.is_empty()) {
+            missed.truncate(1);
+        }
         for (origin, last) in missed {
-            let may_arrive = env.members.is_alive(origin) || self.repairs.contains_key(&origin);
+            // Several links can list the same origin.
             let known = self.last_known(origin);
-            if !may_arrive && known < last {
+            if known < last {
                 self.skip_as_gap(env, origin, known + 1, last);
+                // Without an age, peers would learn of the origin as one that has just departed.
+                self.record_departed(env, origin);
             }
         }
     }

@@ -62,6 +62,8 @@ pub(super) struct EventDelivery {
     pub(super) emitters: Emitters,
     /// Which events of expired origins this node needs. Without it, those of the origins that it knows.
     pub(super) needs: Option<Needs>,
+    /// Whether the last check for missed events of expired origins has reported a gap.
+    has_reported_missed: bool,
     /// This node restores snapshots. See [`crate::Engine::take_states`].
     pub(super) takes_states: bool,
     /// How long ago processes departed, as reported by peers. An entry is kept until the position or
@@ -92,6 +94,7 @@ impl EventDelivery {
             forgotten: Forgotten::default(),
             emitters: Emitters::new(now, me),
             needs: None,
+            has_reported_missed: false,
             takes_states: false,
             received_ages: SortedMap::new(),
             ignored: SortedMap::new(),

@@ -203,7 +203,7 @@ fn origin_that_returns_after_being_forgotten_keeps_its_types() {
     log.types(other, 0, &[entry()]);
     log.events(other, 2, 1, &event());
     let found = Recovered::read(Found { state: None, commits: vec![log.bytes.into()] }).unwrap();
-    assert_eq!(found.listed_types(), [(other, vec![entry()])].into());
+    assert_eq!(found.tracked_types(), [(other, vec![entry()])].into());
 }
 
 /// 0.1.2 passes this test too, so it can open a journal with the bytes of a time record.

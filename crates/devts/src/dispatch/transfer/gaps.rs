@@ -21,7 +21,7 @@ const MAX_EARLY_ANSWERS: u32 = 5;
 impl Dispatch {
     /// Starts a search for a snapshot that contains the missing events. Reports the gap immediately if no
     /// donor or hook is available.
-    pub(in crate::dispatch) async fn gap(&mut self, gap: Gap) {
+    pub(in crate::dispatch) async fn gap(&mut self, gap: Gap, may_search: bool) {
         let known = self.event_set.position(gap.origin);
         if known >= gap.last {
             return;
@@ -33,9 +33,10 @@ impl Dispatch {
         }
         let donors = self.transfer.candidates.donors_after_gap(&self.core.views.view(), gap.origin);
         let restores = self.hooks.restore;
-        if donors.is_empty() || !(restores || self.hooks.merge) {
+        if !may_search || donors.is_empty() || !(restores || self.hooks.merge) {
             self.report_gap(gap).await;
-            return self.announce_rank();
+            self.announce_rank();
+            return self.try_fill_gaps();
         }
         // Stop emitting during the search. A snapshot can be restored only if it contains all of our events,
         // and donors would never catch up if we kept emitting. A merge has no such requirement.

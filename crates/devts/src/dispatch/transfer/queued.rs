@@ -71,7 +71,7 @@ impl Dispatch {
         let is_of_emitter = |item: &Item| item.life().is_some_and(|life| life.node == emitter);
         let (mut reordered, others): (VecDeque<Item>, VecDeque<Item>) =
             std::mem::take(&mut self.held).into_iter().partition(is_of_emitter);
-        reordered.push_back(Item::Gap { origin, first, last });
+        reordered.push_back(Item::Gap { origin, first, last, may_search: true });
         reordered.extend(others);
         self.held = reordered;
         self.abandon_transfer();

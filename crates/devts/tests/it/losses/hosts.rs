@@ -29,6 +29,7 @@ pub(super) struct Host {
 struct Placement {
     directory: Option<String>,
     id: Option<NodeId>,
+    ignores_others: bool,
 }
 
 impl Settings for Placement {
@@ -40,6 +41,9 @@ impl Settings for Placement {
         let mut builder = builder.config(with_day(DAY)).bind(PORT);
         if let Some(directory) = &self.directory {
             builder = builder.data(directory);
+        }
+        if self.ignores_others {
+            builder = builder.events_from(&[]);
         }
         match self.id {
             Some(id) => builder.node_id(id),
@@ -71,10 +75,11 @@ impl Host {
     pub(super) fn start(&mut self, seeds: Vec<String>, volume: usize) {
         self.machine = self.machine.start();
         self.is_started = true;
-        let Slot { kind, has_data, has_fixed_id, is_event_sourced } = self.slot;
+        let Slot { kind, has_data, has_fixed_id, is_event_sourced, ignores_others, .. } = self.slot;
         let placement = Placement {
             directory: has_data.then(|| format!("volume{volume}")),
             id: NodeId::new(self.machine.id().0 as u64 + 1).filter(|_| has_fixed_id),
+            ignores_others,
         };
         let machine = self.machine.clone();
         let running = self.running.clone();
@@ -101,6 +106,12 @@ impl Host {
         *self.running.lock().unwrap() = None;
         self.is_started = false;
         self.set_hanging(false);
+    }
+
+    pub(super) fn move_clock(&self, world: &World, seconds: i64) {
+        if seconds != 0 {
+            world.apply(&Fault::WallJump { node: self.machine.id(), by_ms: seconds * 1000 }).unwrap();
+        }
     }
 
     pub(super) fn set_hanging(&mut self, is_hanging: bool) {

@@ -13,14 +13,26 @@ mod records;
 mod scenarios;
 mod simulation;
 
-use crate::from_seeds::from_seeds;
 use plan::Plan;
+use std::ops::Range;
+
+fn seeds() -> Range<u64> {
+    let number = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().expect("a number"));
+    match number("DEVTS_SEED") {
+        Some(seed) => seed..seed + 1,
+        None => 0..number("DEVTS_SIM_RUNS").unwrap_or(50),
+    }
+}
 
 #[test]
 #[ignore = "slow"]
 fn every_event_is_handled_or_reported_as_missing() {
     let mut counts = oracles::Counts::default();
-    let command = "cargo test -p devts --test it losses::every_event";
-    let seeds = from_seeds(command, |seed| counts.add(&simulation::run(&Plan::draw(seed))));
-    eprintln!("{seeds} random seeds: {counts:?}");
+    for seed in seeds() {
+        eprintln!(
+            "replay: DEVTS_SEED={seed} cargo test -p devts --test it losses::every -- --include-ignored"
+        );
+        counts.add(&simulation::run(&Plan::draw(seed)));
+    }
+    eprintln!("{counts:?}");
 }

@@ -60,6 +60,7 @@ pub(super) struct Seen {
     pub(super) gaps: Vec<Gap>,
     /// The events that a state has applied twice.
     pub(super) repeated: Events,
+    pub(super) merged_snapshots: usize,
 }
 
 #[derive(Clone, Default)]
@@ -144,7 +145,9 @@ impl Node for Ledger {
     }
     #[merge]
     fn merge(&mut self, effects: Events) {
-        self.0.seen.lock().unwrap().effects.extend(effects);
+        let mut seen = self.0.seen.lock().unwrap();
+        seen.effects.extend(effects);
+        seen.merged_snapshots += 1;
     }
     async fn joined(&mut self, cx: &mut Context<Self>) -> devts::Result {
         self.0.joined(cx)

@@ -1,12 +1,13 @@
 //! The rules for a node that is ready in a cluster at rest, and their exclusions.
 //!
 //! The plans never draw these accepted faults: a copy of a volume, a state that changes without an event, and
-//! a clock that jumps. A state without `merge` may diverge, if its node reports the gap. No node has to
-//! account for an event of which no member has a trace.
+//! a clock that jumps. No node has to account for an event of which no member has a trace.
 
 use super::nodes::{EventId, Kind};
 use super::plan::{DAY, SLACK};
 use super::records::{Emission, NodeRecord, Records, Report, Run};
+use std::ops::Range;
+use std::time::Duration;
 
 pub(super) fn violations(records: &Records, node: &NodeRecord) -> Vec<String> {
     let is_missed = |event: &EventId| {
@@ -18,6 +19,7 @@ pub(super) fn violations(records: &Records, node: &NodeRecord) -> Vec<String> {
         ("has neither handled nor reported", Vec::from_iter(node.traces.iter().copied().filter(is_missed))),
         ("has lost the effect of", Vec::from_iter(node.settled.difference(&node.effects).copied())),
         ("has applied twice", Vec::from_iter(node.repeated.iter().copied())),
+        ("has reported, from before its first join,", reports_of_old_history(records, node)),
         ("has reported an avoidable false gap with", avoidable_false_gaps(records, node)),
     ];
     let broken = rules.into_iter().filter(|(_, events)| !events.is_empty());
@@ -54,6 +56,28 @@ fn precedes_a_fresh_start(records: &Records, node: &NodeRecord, event: &Emission
     joins.any(|join| join.at > event.at && !join.traces.iter().any(is_older))
 }
 
+/// Returns the events that a node without a state has reported, although they had been forgotten when it
+/// joined.
+fn reports_of_old_history(records: &Records, node: &NodeRecord) -> Vec<EventId> {
+    let is_old = |event: &Emission| was_forgotten_before(records, &records.processes[&event.origin], node);
+    let is_reported = |id: &EventId| is_old(&records.events[*id]) && node.has_reported(&records.events[*id]);
+    (0..records.events.len())
+        .filter(|id| !node.kind.has_state() && !node.has_data && is_reported(id))
+        .collect()
+}
+
+/// Returns whether an emitter was forgotten before the first join of a node.
+fn was_forgotten_before(records: &Records, emitter: &Run, node: &NodeRecord) -> bool {
+    let Some(forgotten) = emitter.ended.map(|ended| ended + 2 * DAY + SLACK) else { return false };
+    forgotten < node.first_join().at && !has_a_volume_stopped(records, emitter.started..forgotten)
+}
+
+/// An emitter does not age on a volume that has stopped, and then counts as recent when that volume returns.
+fn has_a_volume_stopped(records: &Records, period: Range<Duration>) -> bool {
+    let mut runs = records.processes.values().filter(|run| records.nodes[run.node].has_data);
+    runs.any(|run| run.ended.is_some_and(|ended| period.contains(&ended)))
+}
+
 /// A *false gap* is one in the events of an emitter whose events the node does not handle.
 pub(super) fn is_false(records: &Records, node: &NodeRecord, report: &Report) -> bool {
     !node.kind.handles_events_of(records.node_of(report.gap.origin).kind)
@@ -61,12 +85,13 @@ pub(super) fn is_false(records: &Records, node: &NodeRecord, report: &Report) ->
 
 /// Returns the first event of each false gap that is not accepted.
 ///
-/// A node repeats the gaps of a stored or restored state, so the earliest reports of its kind decide.
+/// A node repeats the gaps of a stored or restored state, so it is enough that one report of its kind was.
 fn avoidable_false_gaps(records: &Records, node: &NodeRecord) -> Vec<EventId> {
     let is_avoidable = |report: &&Report| {
         let is_excused_by = |replica: &NodeRecord, other: &Report| {
             other.gap.origin == report.gap.origin
-                && (other.at < report.at || (other.at == report.at && is_accepted(records, replica, other)))
+                && other.at <= report.at
+                && is_accepted(records, replica, other)
         };
         let mut replicas = records.nodes_of(node.kind);
         is_false(records, node, report)
@@ -78,19 +103,21 @@ fn avoidable_false_gaps(records: &Records, node: &NodeRecord) -> Vec<EventId> {
     node.gaps.iter().filter(is_avoidable).filter_map(first_event).collect()
 }
 
-/// Without a snapshot, a joiner reports all events that an earlier state of its kind may contain. Later, a
-/// node reports all missing events of the emitters that have not expired, and those in the state of a running
-/// replica that it cannot take.
+/// A joiner that takes snapshots and gets none reports all events that an earlier state may contain. Any node
+/// reports all missing events of the emitters that have not expired. One without `merge` also reports those
+/// in the state of a running replica that it cannot take.
 fn is_accepted(records: &Records, node: &NodeRecord, report: &Report) -> bool {
-    if report.at == node.first_join().at {
-        may_replace_a_state(records, node)
-    } else {
-        let replicas = records.nodes_of(node.kind).filter(|replica| replica.name != node.name);
-        let mut runs = replicas.flat_map(|replica| records.processes_of(replica));
-        records.processes_of(node).any(|run| run.started == report.at)
-            || (node.kind == Kind::Mailer && runs.any(|run| run.includes(report.at)))
-            || !has_expired_unseen(records, node, &records.processes[&report.gap.origin])
+    let takes_snapshots = node.kind.has_state() || node.has_data;
+    if takes_snapshots && report.at == node.first_join().at {
+        return may_replace_a_state(records, node);
     }
+    let is_restarting = records.processes_of(node).any(|run| run.started == report.at);
+    let replicas = records.nodes_of(node.kind).filter(|replica| replica.name != node.name);
+    let has_replica =
+        replicas.flat_map(|replica| records.processes_of(replica)).any(|run| run.includes(report.at));
+    (is_restarting && has_replica)
+        || (has_replica && takes_snapshots && node.kind != Kind::Ledger)
+        || !has_expired_unseen(records, node, &records.processes[&report.gap.origin])
 }
 
 /// Returns whether the members know, or must assume, that a new node is not the first of its kind. They
@@ -105,17 +132,12 @@ fn may_replace_a_state(records: &Records, node: &NodeRecord) -> bool {
 }
 
 /// Returns whether an emitter has run and expired while no node of this kind was running.
-///
-/// The clock of its expiry stands still on a volume that stops, so no volume may have stopped meanwhile.
 fn has_expired_unseen(records: &Records, node: &NodeRecord, emitter: &Run) -> bool {
     let Some(expired) = emitter.ended.map(|ended| ended + DAY + SLACK) else { return false };
-    let is_in_the_way = |run: &Run| {
-        let other = &records.nodes[run.node];
-        let overlaps = run.started < expired && run.ended.is_none_or(|ended| ended >= emitter.started);
-        let has_stopped = other.has_data && run.ended.is_some_and(|ended| ended < expired);
-        overlaps && (other.kind == node.kind || has_stopped)
-    };
-    !records.processes.values().any(is_in_the_way)
+    let overlaps =
+        |run: &Run| run.started < expired && run.ended.is_none_or(|ended| ended >= emitter.started);
+    !records.nodes_of(node.kind).flat_map(|replica| records.processes_of(replica)).any(overlaps)
+        && !has_a_volume_stopped(records, emitter.started..expired)
 }
 
 /// The totals of several runs.

@@ -17,6 +17,10 @@ pub(super) struct Slot {
     pub(super) has_data: bool,
     pub(super) has_fixed_id: bool,
     pub(super) is_event_sourced: bool,
+    /// Whether the node ignores the events of other kinds, as the ready-made nodes do. Only shops may.
+    pub(super) ignores_others: bool,
+    /// By how many seconds the wall clock is ahead until the node has joined.
+    pub(super) clock_error: i64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -100,7 +104,10 @@ fn draw_slots(rng: &mut Rng) -> Vec<Slot> {
     kinds.extend(others.into_iter().filter(|kind| *kind == certain || rng.percent(35)));
     let slots_of = |kind| {
         let has_data = kind != Kind::Pager && rng.percent(if kind == Kind::Shop { 30 } else { 75 });
-        [Slot { kind, has_data, has_fixed_id: rng.percent(40), is_event_sourced: rng.percent(40) }; 2]
+        let has_fixed_id = rng.percent(40);
+        let is_event_sourced = rng.percent(40);
+        let ignores_others = kind == Kind::Shop && rng.percent(50);
+        [Slot { kind, has_data, has_fixed_id, is_event_sourced, ignores_others, clock_error: 0 }; 2]
     };
     kinds.into_iter().flat_map(slots_of).collect()
 }

@@ -48,6 +48,7 @@ pub(super) struct NodeRecord {
     /// The events whose effect the node has had for long enough to store it.
     pub(super) settled: Events,
     pub(super) repeated: Events,
+    pub(super) merged_snapshots: usize,
     pub(super) gaps: Vec<Report>,
     /// The events of which the node can know, because a chain of members links it to their emitter.
     pub(super) traces: Events,
@@ -77,6 +78,7 @@ impl NodeRecord {
             effects: Events::new(),
             settled: Events::new(),
             repeated: Events::new(),
+            merged_snapshots: 0,
             gaps: Vec::new(),
             traces: Events::new(),
         }

@@ -7,7 +7,14 @@ use super::records::Records;
 use super::simulation;
 
 fn in_memory(kind: Kind) -> Slot {
-    Slot { kind, has_data: false, has_fixed_id: false, is_event_sourced: false }
+    Slot {
+        kind,
+        has_data: false,
+        has_fixed_id: false,
+        is_event_sourced: false,
+        ignores_others: false,
+        clock_error: 0,
+    }
 }
 
 fn on_disk(kind: Kind) -> Slot {
@@ -218,4 +225,45 @@ fn stored_events_of_a_forgotten_emitter_are_sent_with_their_types() {
     let script = Script::new([in_memory(Shop), on_disk(Ledger), on_disk(Mailer)], 3).emit(0, 10).stop(2);
     let script = script.emit(0, 100).release([0]).hours(60).kill(1).start(1);
     assert_eq!(script.start(2).run().of(Mailer), [tally(110, 0)]);
+}
+
+/// The ledger has taken no checkpoint since the shop was running.
+#[test]
+fn new_node_reports_no_forgotten_emitter_that_a_journal_has_kept_through_a_crash() {
+    let ledger = Slot { is_event_sourced: true, ..on_disk(Ledger) };
+    let script = Script::new([in_memory(Shop), ledger, in_memory(Pager)], 2).emit(0, 100).stop(0).hours(60);
+    assert_eq!(script.kill(1).start(2).hours(2).start(1).run().of(Pager), [tally(0, 0)]);
+}
+
+/// Each search pauses the handlers, and fetches the state of every replica.
+#[test]
+fn replicas_that_have_missed_many_expired_emitters_do_not_take_a_snapshot_for_each() {
+    let slots = [in_memory(Shop), in_memory(Shop), on_disk(Ledger), on_disk(Ledger)];
+    let script = Script::new(slots, 4).stop(2).stop(3);
+    let script = (0..20).fold(script, |script, _| script.emit(0, 5).release([0, 1]));
+    let outcome = script.hours(80).start(2).start(3).run();
+    assert_eq!(outcome.of(Ledger), [tally(0, 100), tally(0, 100)]);
+    let snapshots: usize = outcome.0.nodes_of(Ledger).map(|node| node.merged_snapshots).sum();
+    assert!(snapshots <= 6, "{snapshots} snapshots were merged");
+}
+
+/// The witness has the events neither in its journal nor in a checkpoint.
+#[test]
+fn node_that_ignores_an_emitter_keeps_its_summary_through_a_crash() {
+    let witness = Slot { ignores_others: true, ..on_disk(Shop) };
+    let script = Script::new([witness, on_disk(Mailer), in_memory(Pager)], 3).stop(1).emit(2, 100).stop(2);
+    let outcome = script.hours(60).kill(0).start(0).hours(60).start(1).run();
+    assert_eq!(outcome.of(Mailer), [tally(0, 0)]);
+}
+
+#[test]
+fn witness_that_has_started_with_a_wrong_clock_dates_later_events_correctly() {
+    for clock_error in [-3600, 3600] {
+        let witness = Slot { clock_error, ..on_disk(Ledger) };
+        let slots = [witness, in_memory(Shop), on_disk(Mailer), in_memory(Pager)];
+        let script = Script::new(slots, 3).stop(2).emit(1, 100).stop(1).hours(60);
+        let outcome = script.start(2).start(3).run();
+        assert_eq!(outcome.of(Mailer), [tally(0, 100)], "{clock_error} s");
+        assert_eq!(outcome.of(Pager), [tally(0, 0)], "{clock_error} s");
+    }
 }

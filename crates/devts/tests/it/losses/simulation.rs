@@ -74,6 +74,7 @@ impl Simulation {
     fn start(&mut self, slot: usize, volume: usize) {
         let seeds = self.hosts.iter().map(Host::address).collect();
         let host = &mut self.hosts[slot];
+        host.move_clock(&self.world, host.slot.clock_error);
         host.start(seeds, volume);
         let nodes = &mut self.records.nodes;
         let name = match host.slot.has_data {
@@ -99,14 +100,15 @@ impl Simulation {
     async fn stop(&mut self, slot: usize, ending: Ending) {
         let running = self.hosts[slot].running();
         let life = running.as_ref().map(|running| nodes::life_of(&running.node));
+        let takes_checkpoint = matches!(ending, Ending::Graceful) && self.is_well(slot);
         self.hosts[slot].stop(&self.world, ending).await;
         if let (Some(running), Some(life)) = (running, life) {
             self.collect(slot, &running);
             self.records.processes.get_mut(&life).expect("it was observed").ended = Some(self.world.now());
         }
-        // Of other events, a volume may keep no trace.
+        // Only a checkpoint keeps a trace of the events that a node has not handled.
         let node = &mut self.records.nodes[self.nodes[slot]];
-        node.traces.retain(|event| node.settled.contains(event));
+        node.traces.retain(|event| takes_checkpoint || node.settled.contains(event));
     }
 
     async fn hang(&mut self, slot: usize) {
@@ -209,6 +211,7 @@ impl Simulation {
 
     /// A joiner can know what its sponsor knows.
     fn record_join(&mut self, slot: usize, running: &Running) {
+        self.hosts[slot].move_clock(&self.world, -self.hosts[slot].slot.clock_error);
         let now = self.world.now();
         let run = Run { node: self.nodes[slot], started: now, ended: None, reachable: now, emitted: 0 };
         self.records.processes.insert(nodes::life_of(&running.node), run);
@@ -231,6 +234,7 @@ impl Simulation {
         }
         node.effects.extend(&seen.effects);
         node.repeated.extend(&seen.repeated);
+        node.merged_snapshots += std::mem::take(&mut seen.merged_snapshots);
         let at = self.world.now();
         node.gaps.extend(seen.gaps.drain(..).map(|gap| Report { gap, at }));
     }
