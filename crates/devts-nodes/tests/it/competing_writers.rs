@@ -86,10 +86,11 @@ fn import_of_a_client_does_not_hold_up_another_client() {
     assert!(slowest < SECOND, "{slowest:?}");
 }
 
+/// The slowest write takes 0.3 to 1.8 s, depending on the random seed. Behind the import, it would take 8 s.
 #[test]
 fn import_of_a_client_does_not_hold_up_the_writes_of_the_node() {
     let slowest = slowest_write_beside_import(|[own, importer, _]| [importer, own]);
-    assert!(slowest < SECOND, "{slowest:?}");
+    assert!(slowest < 2 * SECOND, "{slowest:?}");
 }
 
 #[test]
