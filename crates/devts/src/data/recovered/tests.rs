@@ -191,10 +191,13 @@ fn recovery_skips_events_after_a_hole() {
 }
 
 #[test]
-fn origin_that_returns_after_being_forgotten_keeps_its_types() {
+fn forgotten_origin_keeps_its_types_if_it_returns_or_has_stored_events() {
     let one = life(1, 1);
     let other = life(2, 1);
+    let idle = life(3, 1);
     let mut log = Records::default();
+    log.types(idle, 0, &[entry()]);
+    log.forgotten(idle, 0);
     for origin in [one, other] {
         log.types(origin, 0, &[entry()]);
         log.events(origin, 1, 1, &event());
@@ -203,7 +206,7 @@ fn origin_that_returns_after_being_forgotten_keeps_its_types() {
     log.types(other, 0, &[entry()]);
     log.events(other, 2, 1, &event());
     let found = Recovered::read(Found { state: None, commits: vec![log.bytes.into()] }).unwrap();
-    assert_eq!(found.tracked_types(), [(other, vec![entry()])].into());
+    assert_eq!(found.tracked_types(), [(one, vec![entry()]), (other, vec![entry()])].into());
 }
 
 /// 0.1.2 passes this test too, so it can open a journal with the bytes of a time record.
