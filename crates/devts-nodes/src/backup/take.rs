@@ -219,14 +219,16 @@ impl Backups {
             addresses.insert(member.address)
                 && (addresses.len() <= MAX_QUERIED || member.address == self.preferred)
         });
-        let mut failure = BackupError::NoNodes;
-        for member in members {
-            match self.cluster.nodes_of(member.id).await {
-                Ok(nodes) => return Ok(nodes),
-                Err(error) => failure = BackupError::request(&member.kind)(error),
+        let Some((last, earlier)) = members.split_last() else { return Err(BackupError::NoNodes) };
+        let query_each = || async {
+            for member in earlier {
+                if let Ok(nodes) = self.cluster.nodes_of(member.id).await {
+                    return Ok(nodes);
+                }
             }
-        }
-        Err(failure)
+            self.cluster.nodes_of(last.id).await
+        };
+        through_outage(&self.cluster, query_each).await.map_err(BackupError::request(&last.kind))
     }
 
     async fn add_store(
