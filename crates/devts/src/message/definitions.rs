@@ -40,19 +40,28 @@ impl EventType {
     }
 }
 
+/// A Rust type in the table.
+#[derive(Clone, Copy, Debug)]
+struct Registered {
+    ty: TypeId,
+    id: u16,
+    /// Whether its values need a round-trip check, or `None` until that is determined.
+    check: Option<Check>,
+    /// Whether `id` is in [`Types::emitted`]. This copy spares each emit the lookup.
+    is_emitted: bool,
+}
+
 /// The event types that this node sends or handles. A type's wire id is its index in `names`.
 #[derive(Debug, Default)]
 pub(crate) struct Types {
-    /// For each Rust type, its wire id and whether its values need a round-trip check (`None` until that is
-    /// determined).
-    ids: Vec<(TypeId, u16, Option<Check>)>,
+    ids: Vec<Registered>,
     /// The index in `ids` of the most recent lookup.
     last: usize,
     /// The name, version and wire id of each type that has no Rust type, such as `Named` events.
     named: Vec<(&'static str, u16, u16)>,
     names: Vec<String>,
-    /// For each wire id, whether this node has emitted that type.
-    emitted: Vec<bool>,
+    /// The wire ids of the types that this node has emitted.
+    emitted: SortedSet<u16>,
     /// The [background](Event::BACKGROUND) types that this node has sent.
     background: SortedSet<TypeId>,
     /// The name and version of each type for which decoding has failed at least once.
@@ -62,27 +71,38 @@ pub(crate) struct Types {
 }
 
 impl Types {
-    /// Returns the wire id of `E`, if it is registered and its values need no round-trip check.
+    /// Returns the wire id of `E`, if it has been emitted before and its values need no round-trip check.
     #[inline]
     pub(crate) fn get<E: Event>(&mut self) -> Option<u16> {
-        self.checked(TypeId::of::<E>()).filter(|(_, check)| *check == Some(Check::Passed)).map(|(id, _)| id)
+        let found = self.find(TypeId::of::<E>())?;
+        (found.check == Some(Check::Passed) && found.is_emitted).then_some(found.id)
     }
 
-    /// Returns the wire id of a type, and whether its values need a round-trip check. Repeated lookups of the
-    /// same type skip the search.
+    /// Returns the wire id of a type, and whether its values need a round-trip check.
     #[inline]
     pub(crate) fn checked(&mut self, wanted: TypeId) -> Option<(u16, Option<Check>)> {
-        if self.ids.get(self.last).is_none_or(|(ty, ..)| *ty != wanted) {
-            self.last = self.ids.iter().position(|(ty, ..)| *ty == wanted)?;
+        self.find(wanted).map(|found| (found.id, found.check))
+    }
+
+    /// Repeated lookups of the same type skip the search.
+    #[inline]
+    fn find(&mut self, wanted: TypeId) -> Option<&Registered> {
+        if self.ids.get(self.last).is_some_and(|known| known.ty == wanted) {
+            return Some(&self.ids[self.last]);
         }
-        let (_, id, check) = self.ids[self.last];
-        Some((id, check))
+        self.search(wanted)
+    }
+
+    #[inline(never)]
+    fn search(&mut self, wanted: TypeId) -> Option<&Registered> {
+        self.last = self.ids.iter().position(|known| known.ty == wanted)?;
+        Some(&self.ids[self.last])
     }
 
     /// Records that values of this type may omit a field in CBOR, and must be checked from now on.
     pub(crate) fn set_incomplete(&mut self, ty: TypeId) {
         if let Some((_, Some(Check::Passed))) = self.checked(ty) {
-            self.ids[self.last].2 = Some(Check::SkippedFields);
+            self.ids[self.last].check = Some(Check::SkippedFields);
         }
     }
 
@@ -97,11 +117,11 @@ impl Types {
         check: Option<Check>,
     ) -> Option<Vec<TypeEntry>> {
         if self.checked(ty).is_some() {
-            self.ids[self.last].2 = check;
+            self.ids[self.last].check = check;
             return Some(Vec::new());
         }
         let id = entries.iter().map(|entry| self.push(entry.clone())).last()??;
-        self.ids.push((ty, id, check));
+        self.ids.push(Registered { ty, id, check, is_emitted: false });
         Some(entries)
     }
 
@@ -136,14 +156,12 @@ impl Types {
         self.push(TypeEntry { name: "-".into(), version: u16::MAX, shape: 0, codec: HANDLED });
     }
 
-    #[inline]
-    pub(crate) fn has_emitted(&self, id: u16) -> bool {
-        self.emitted[usize::from(id)]
-    }
-
-    /// Appends the marker which says that this node emits a type. Returns it, unless the table is full.
+    /// Records that this node emits a type. Returns the marker that says so, but only the first time.
     pub(crate) fn set_emitted(&mut self, id: u16) -> Option<TypeEntry> {
-        self.emitted[usize::from(id)] = true;
+        if !self.emitted.insert(id) {
+            return None;
+        }
+        self.ids.iter_mut().filter(|known| known.id == id).for_each(|known| known.is_emitted = true);
         let marker = emitted_marker(id);
         self.push(marker.clone()).map(|_| marker)
     }
@@ -168,7 +186,6 @@ impl Types {
     fn push(&mut self, entry: TypeEntry) -> Option<u16> {
         let id = u16::try_from(self.names.len()).ok().filter(|id| *id < u16::MAX)?;
         self.names.push(entry.name.clone());
-        self.emitted.push(false);
         self.fresh.push(entry);
         Some(id)
     }
@@ -189,7 +206,7 @@ impl Types {
 
     /// Returns whether the type with this wire id is background traffic.
     pub(crate) fn is_background(&self, id: u16) -> bool {
-        self.ids.iter().any(|(ty, known, _)| *known == id && self.background.contains(ty))
+        self.ids.iter().any(|known| known.id == id && self.background.contains(&known.ty))
     }
 
     /// Returns the name of the type with this wire id.
@@ -323,10 +340,12 @@ mod tests {
         assert_eq!(types.add(b, entries::<B>(), Some(Check::EachValue)), Some(entries::<B>()));
         assert_eq!(types.checked(a), Some((0, None)));
         assert_eq!(types.add(a, entries::<A>(), Some(Check::Passed)), Some(vec![]));
+        assert_eq!(types.get::<A>(), None, "its first event takes the slow path");
+        assert_eq!([types.set_emitted(0), types.set_emitted(0)], [Some(super::emitted_marker(0)), None]);
         assert_eq!((types.get::<A>(), types.get::<B>()), (Some(0), None));
         assert_eq!(types.checked(b), Some((1, Some(Check::EachValue))));
         let announced: Vec<_> = types.take_fresh().into_iter().map(|entry| entry.name).collect();
-        assert_eq!(announced, ["a", "b"]);
+        assert_eq!(announced, ["a", "b", "-"]);
         assert!(types.take_fresh().is_empty());
         assert_eq!((types.name(1), types.name(7)), ("b", "?"));
     }

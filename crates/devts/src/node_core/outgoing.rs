@@ -199,8 +199,8 @@ impl Core {
         Ok(emitted)
     }
 
-    /// The slow path of `emit`, for an event that needs a check or carries a trace context. It is not
-    /// generic, which keeps the per-type code small.
+    /// The slow path of `emit`, for the first event of a type, and for one that needs a check or carries a
+    /// trace context. It is not generic, which keeps the per-type code small.
     #[cold]
     fn emit_any(
         &self,
@@ -210,6 +210,8 @@ impl Core {
         mut caller: Caller<'_>,
     ) -> Result<Emitted, Refused> {
         let (mut outbox, ty, event) = self.outbox_for(event)?;
+        // Peers receive the marker ahead of the event.
+        outbox.types.set_emitted(ty).into_iter().for_each(|marker| self.add_own_types(vec![marker]));
         let mut appended = Vec::new();
         let preceded = self.queue_context(context, &mut outbox, |outbox, ty, body| {
             appended.push(self.append((outbox, ty), body, to_self, caller.reborrow())?);
@@ -239,9 +241,6 @@ impl Core {
         to_self: bool,
         caller: Caller<'_>,
     ) -> Result<(bool, u64), Refused> {
-        if !outbox.types.has_emitted(ty) {
-            self.mark_emitted(outbox, ty);
-        }
         let (is_first, number, encoded) = outbox.emit(ty, event, to_self, caller)?;
         if let Some(log) = &self.log {
             let turn = turn::current(self);
@@ -255,13 +254,6 @@ impl Core {
             self.mailbox.push_own_event(number, encoded);
         }
         Ok((is_first, number))
-    }
-
-    /// Marks a type as emitted in the type table, which peers receive ahead of the event.
-    #[cold]
-    #[inline(never)]
-    fn mark_emitted(&self, outbox: &mut Outbox, ty: u16) {
-        outbox.types.set_emitted(ty).into_iter().for_each(|marker| self.add_own_types(vec![marker]));
     }
 
     /// Calls `queue` for each event that carries the trace context of the next message. The context is
