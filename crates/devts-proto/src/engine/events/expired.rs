@@ -61,7 +61,9 @@ impl EventDelivery {
                     link.push_hint(&Hint::Expired { has_state, positions: positions.to_vec() });
                 }
             }
-            link.request_write(&mut env.out);
+            if !link.control.is_empty() {
+                link.request_write(&mut env.out);
+            }
         }
     }
 
