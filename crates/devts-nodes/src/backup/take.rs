@@ -43,8 +43,7 @@ struct Selection {
     missing: Vec<String>,
 }
 
-/// Returns for how long a node has been gone. One that went before the queried member joined ranks as
-/// the earliest.
+/// Returns how long ago a node departed, or the maximum if it did so before the queried member joined.
 fn absence(node: &KnownNode) -> Duration {
     if matches!(node.state, NodeState::Member | NodeState::Suspected) {
         return Duration::ZERO;
@@ -198,8 +197,8 @@ impl Backups {
         let mut kinds: BTreeMap<_, _> =
             view.iter().map(|member| (member.kind.clone(), KindState::Running)).collect();
         let mut nodes = self.known_nodes().await?;
-        // Where the order is unknown, a failed node counts as the last, so that no crash passes for a
-        // retirement.
+        // Where the order is unknown, a failed node counts as the last, so that a crash is never mistaken
+        // for a retirement.
         nodes.sort_by_key(|node| (absence(node), node.state == NodeState::Left));
         for node in nodes {
             let state = if node.state == NodeState::Left { KindState::Left } else { KindState::Down };

@@ -64,7 +64,7 @@ pub(super) fn decode_state<T: DeserializeOwned>(
     decode_hiding(&state.clone().into_bytes().map_err(|error| error.to_string())?, hides)
 }
 
-/// Returns whether decoding has failed for lack of a required field. serde reports that only as text.
+/// Returns whether decoding has failed because a required field is missing. serde reports that only as text.
 pub(super) fn is_missing_field(why: &str) -> bool {
     why.contains("missing field")
 }

@@ -125,7 +125,7 @@ impl Common {
         }
     }
 
-    /// Forgets what refers to the indexes of the previous Raft log.
+    /// Clears all state that refers to the indexes of the previous Raft log.
     pub(super) fn forget_history(&mut self) {
         self.watchers.reset();
         self.host.forget_history();

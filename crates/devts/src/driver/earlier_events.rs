@@ -38,8 +38,8 @@ impl Driver {
         baseline.iter().filter(is_needed).map(|(origin, _)| *origin).collect()
     }
 
-    /// Returns the origins of a snapshot that dispatch can forget at once, without reporting their gaps. It
-    /// forgets those that this node needs when the engine does.
+    /// Returns the forgotten origins in a snapshot whose events this node does not need. Dispatch reports no
+    /// gaps of these origins, so a needed origin must stay listed until the engine forgets it again.
     pub(super) fn forgotten_origins(&self, snapshot: &Vector) -> Vec<Life> {
         let is_irrelevant = |(origin, last): &(&Life, &u64)| {
             self.engine.is_forgotten(**origin) && !self.engine.needs_events(**origin, **last)

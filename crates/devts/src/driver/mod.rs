@@ -333,8 +333,8 @@ impl Driver {
     }
 
     /// Passes to the journal what its next checkpoint has to keep about the origins: their summaries, and how
-    /// long ago each departed one left. A restart would otherwise reset the time for which events are
-    /// retained.
+    /// long ago each departed one left. Without those ages, a restart would reset the retention period of
+    /// their events.
     fn note_origins(&mut self, now: Instant) {
         if let Some(log) = &self.core.log {
             log.set_origins(self.engine.ended().collect(), self.engine.emitters());

@@ -174,8 +174,8 @@ impl Watch {
                 }
                 Some(revision) = async { queued.take() } => {
                     self.next = self.next.max(revision + 1);
-                    // A watch can start at a future revision. Its client would resume after any revision that
-                    // it is told, and then get events from before that start.
+                    // A watch can start at a future revision. A client resumes after the last reported
+                    // revision, so an earlier one would give it events that precede its start.
                     if self.next - 1 <= self.etcd.revision()? {
                         self.send(self.next - 1, PbWatchResponse::default()).await;
                     }

@@ -18,7 +18,7 @@ const PAUSED: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, Debug)]
 struct Mark {
     index: u64,
-    /// When this replica learned that they are committed, plus the pauses since then.
+    /// When this replica learned that they are committed, moved forward by each pause of the process.
     since: Duration,
     /// The longest lag that most peers have reported for these entries. Their lag drops to zero after a slow
     /// command, which must not count against a replica that needs somewhat longer for it.

@@ -1,4 +1,4 @@
-//! What has happened in a run, as an observer outside of the cluster has seen it.
+//! The history of a run: its events, processes and nodes, as observed from outside the cluster.
 
 use super::nodes::{EventId, Events, Kind};
 use super::plan::{DAY, SLACK};
