@@ -1,6 +1,7 @@
 //! The CBOR codec, built on `cbor4ii`.
 
 mod error;
+mod input;
 mod reader;
 mod scalar;
 pub(super) mod stream;

@@ -9,8 +9,8 @@
 //! [`Items`], and enums only through [`Variant`].
 
 use super::error::Error;
+use super::input::Input;
 use super::scalar::Scalar;
-use super::stream::Source;
 use crate::encode::unknown_fields::note_skipped_value;
 use cbor4ii::core::dec::{Decode, Error as ReadError, IgnoredAny, Read, Reference, if_major, is_break};
 use cbor4ii::core::{major, marker, types};
@@ -25,12 +25,14 @@ use std::convert::Infallible;
 
 /// The empty array, which encodes a unit value.
 const EMPTY: u8 = major::ARRAY << 5;
+/// The largest number or length that fits into the initial byte of an item.
+const MAX_SHORT: u8 = 23;
 
 /// A deserializer over the remaining input.
 pub(super) struct Reader<'de> {
     pub(super) bytes: &'de [u8],
     /// The input, if it is not in `bytes`. A type parameter would compile each visitor a second time.
-    pub(super) source: Option<&'de mut dyn Source>,
+    pub(super) input: Option<&'de mut Input<'de>>,
     /// The remaining nesting depth.
     pub(super) depth: u32,
     /// Whether the next item is a map key. JSON keys are always strings, so numbers and numeric strings are
@@ -43,16 +45,16 @@ impl<'de> Read<'de> for Reader<'de> {
 
     #[inline]
     fn fill<'b>(&'b mut self, want: usize) -> Result<Reference<'de, 'b>, Infallible> {
-        if let Some(source) = &self.source {
-            return Ok(Reference::Short(source.buffered()).take(want));
+        if let Some(input) = &self.input {
+            return Ok(Reference::Short(input.buffered()).take(want));
         }
         Ok(Reference::Long(&self.bytes[..want.min(self.bytes.len())]))
     }
 
     #[inline]
     fn advance(&mut self, count: usize) {
-        if let Some(source) = &mut self.source {
-            return source.advance(count);
+        if let Some(input) = &mut self.input {
+            return input.advance(count);
         }
         self.bytes = &self.bytes[count.min(self.bytes.len())..];
     }
@@ -72,12 +74,18 @@ impl<'de> Read<'de> for Reader<'de> {
 
 impl<'de> Reader<'de> {
     pub(super) fn new(bytes: &'de [u8], depth: u32) -> Reader<'de> {
-        Reader { bytes, source: None, depth, is_key: false }
+        Reader { bytes, input: None, depth, is_key: false }
+    }
+
+    /// Returns the next bytes. They are empty only at the end of the input.
+    #[inline]
+    pub(super) fn buffered(&self) -> &[u8] {
+        self.input.as_ref().map_or(self.bytes, |input| input.buffered())
     }
 
     #[inline]
     fn peek(&self) -> Option<&u8> {
-        self.bytes.first().or_else(|| self.source.as_ref()?.buffered().first())
+        self.buffered().first()
     }
 
     /// Peeks at the next item, and returns its initial byte and major type. Skips all tags except bignums.
@@ -123,12 +131,36 @@ impl<'de> Reader<'de> {
         Scalar::decode(self.next()?.0, self)
     }
 
+    /// Reads an item whose major type is `UNSIGNED`. The general case copies its bytes in a loop, so this reads
+    /// a whole word if there is one.
     fn unsigned(&mut self) -> Result<u64, Error> {
-        Ok(u64::decode(self)?)
+        let Some([first, word @ ..]) = self.buffered().first_chunk::<9>().copied() else {
+            return Ok(u64::decode(self)?);
+        };
+        let (number, len) = match first {
+            0..=MAX_SHORT => (first.into(), 0),
+            24..=27 => {
+                let len = 1 << (first - 24);
+                (u64::from_be_bytes(word) >> (64 - 8 * len), len)
+            }
+            _ => return Ok(u64::decode(self)?),
+        };
+        self.advance(1 + len);
+        Ok(number)
     }
 
     fn text(&mut self) -> Result<Cow<'de, str>, Error> {
         Ok(Cow::<str>::decode(self)?)
+    }
+
+    /// Reads the name of a field or variant from the buffer of a stream, without allocating. Returns `None`,
+    /// and consumes nothing, unless it is short and lies within the buffer.
+    fn buffered_name(&mut self) -> Option<Result<&str, Error>> {
+        let input = self.input.as_mut()?;
+        let len =
+            input.buffered().first()?.checked_sub(major::STRING << 5).filter(|len| *len <= MAX_SHORT)?;
+        let name = &input.take(1 + usize::from(len))?[1..];
+        Some(str::from_utf8(name).map_err(|_| ReadError::RequireUtf8 { name: &"str" }.into()))
     }
 
     fn byte_string(&mut self) -> Result<Cow<'de, [u8]>, Error> {
@@ -321,6 +353,9 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     }
 
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        if let Some(name) = self.buffered_name() {
+            return visitor.visit_str(name?);
+        }
         self.next()?;
         self.visit_text(visitor)
     }
