@@ -1,11 +1,12 @@
 //! Scratch files, which hold large encodings that would otherwise be in memory.
 //!
-//! They are never the durable copy of anything, so they are not fsynced. Each is unlinked as soon as it is
-//! open, so its space is freed with the last handle, even after a crash. Every block that is read back is
-//! compared with a checksum in memory. A block that cannot be written stays in memory, so writing never
-//! fails.
+//! They are never the durable copy of anything. They are fsynced only so that the kernel has no backlog of
+//! writes, behind which an fsync of the write-ahead log would wait. Each is unlinked as soon as it is open, so
+//! its space is freed with the last handle, even after a crash. Every block that is read back is compared with
+//! a checksum in memory. A block that cannot be written stays in memory, so writing never fails.
 
 use super::activity::Activity;
+use super::appender::Appender;
 use super::blob::{Blob, LARGE};
 use super::temporary::Purpose;
 use crate::support::sync::lock;
@@ -121,8 +122,9 @@ impl Scratch {
         shared.created += 1;
         let name = Purpose::Scratch.file_name(shared.created);
         drop(shared);
-        match disk.open(&name).and_then(|handle| disk.remove(&name).map(|()| handle)) {
-            Ok(handle) if handle.has_random_access() => lock(&file.contents).handle = Some(handle),
+        let unlinked = disk.open(&name).and_then(|handle| disk.remove(&name).map(|()| handle));
+        match unlinked.and_then(Appender::new) {
+            Ok(handle) if handle.file().has_random_access() => lock(&file.contents).handle = Some(handle),
             Ok(_) => lock(&self.shared).disk = None,
             Err(error) => self.on_write_error(error),
         }
@@ -156,6 +158,7 @@ impl ScratchWriter {
     pub(crate) fn finish(self) -> Blob {
         let Some(file) = self.file else { return Blob::Memory(self.pending.into_boxed_slice().into()) };
         file.append(&self.pending);
+        file.write_with(&mut lock(&file.contents), |handle| handle.file().sync());
         Blob::File(file, 0..self.len)
     }
 }
@@ -168,7 +171,7 @@ struct ScratchFile {
 
 #[derive(Debug, Default)]
 struct Contents {
-    handle: Option<Box<dyn File>>,
+    handle: Option<Appender>,
     /// All but the last have the length [`BLOCK`].
     blocks: Vec<Block>,
 }
@@ -182,16 +185,24 @@ enum Block {
 impl ScratchFile {
     fn append(&self, bytes: &[u8]) {
         let mut contents = lock(&self.contents);
-        let offset = (contents.blocks.len() * BLOCK) as u64;
-        let is_written =
-            contents.handle.as_ref().filter(|_| self.scratch.uses_disk()).is_some_and(|handle| {
-                handle.write_at(offset, bytes).map_err(|error| self.scratch.on_write_error(error)).is_ok()
-            });
+        let is_written = self.write_with(&mut contents, |handle| handle.append(bytes));
         contents.blocks.push(match is_written {
             true => Block::OnDisk { len: bytes.len(), checksum: crc32c(bytes) },
             false => Block::InMemory(Bytes::copy_from_slice(bytes)),
         });
         self.scratch.activity.add(bytes.len());
+    }
+
+    /// Returns whether the write has succeeded. None follows a failed one, so the blocks on disk have no gaps.
+    fn write_with(
+        &self,
+        contents: &mut Contents,
+        write: impl FnOnce(&mut Appender) -> io::Result<()>,
+    ) -> bool {
+        let Some(handle) = contents.handle.as_mut().filter(|_| self.scratch.uses_disk()) else {
+            return false;
+        };
+        write(handle).map_err(|error| self.scratch.on_write_error(error)).is_ok()
     }
 
     fn block(&self, contents: &Contents, number: usize) -> io::Result<Bytes> {
@@ -201,7 +212,7 @@ impl ScratchFile {
         };
         let handle = contents.handle.as_ref().expect("the file is open while it holds a block");
         let mut bytes = vec![0; len];
-        match handle.read_into((number * BLOCK) as u64, &mut bytes) {
+        match handle.file().read_into((number * BLOCK) as u64, &mut bytes) {
             Ok(()) if crc32c(&bytes) == checksum => Ok(bytes.into()),
             Ok(()) => Err(self.scratch.on_read_error(&io::Error::other("checksum mismatch"))),
             Err(error) => Err(self.scratch.on_read_error(&error)),

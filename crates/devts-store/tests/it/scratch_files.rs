@@ -10,6 +10,7 @@ use devts_store::{At, Machine, Store, StoreHandle};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 const PAGE: usize = 1_000_000;
@@ -35,6 +36,9 @@ struct Probe {
     corrupts_scratch: bool,
     /// The longest read of a checkpoint or a scratch file.
     longest_read: usize,
+    /// The bytes in all scratch files that have not been fsynced, and the most that there have been.
+    unsynced: usize,
+    most_unsynced: usize,
 }
 
 #[derive(Debug)]
@@ -45,7 +49,12 @@ impl Disk for ProbedDisk {
         let file = self.0.open(name)?;
         let is_scratch = name.contains("scratch");
         match is_scratch || name.starts_with("state-") {
-            true => Ok(Box::new(ProbedFile { file, is_scratch, probe: self.1.clone() })),
+            true => Ok(Box::new(ProbedFile {
+                file,
+                is_scratch,
+                unsynced: AtomicUsize::new(0),
+                probe: self.1.clone(),
+            })),
             false => Ok(file),
         }
     }
@@ -70,6 +79,7 @@ impl Disk for ProbedDisk {
 struct ProbedFile {
     file: Box<dyn File>,
     is_scratch: bool,
+    unsynced: AtomicUsize,
     probe: Shared<Probe>,
 }
 
@@ -95,12 +105,20 @@ impl File for ProbedFile {
         self.file.size()
     }
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        if self.is_scratch {
+            self.unsynced.fetch_add(bytes.len(), Relaxed);
+            self.probe.with(|probe| {
+                probe.unsynced += bytes.len();
+                probe.most_unsynced = probe.most_unsynced.max(probe.unsynced);
+            });
+        }
         self.file.write_at(offset, bytes)
     }
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.file.set_len(len)
     }
     fn sync(&self) -> io::Result<()> {
+        self.probe.with(|probe| probe.unsynced -= self.unsynced.swap(0, Relaxed));
         self.file.sync()
     }
 }
@@ -169,6 +187,22 @@ fn only_a_large_state_and_its_commands_are_kept_in_files() {
             assert!(!directory.list()?.iter().any(|name| name.contains("scratch")));
             let longest_read = probe.with(|probe| probe.longest_read);
             assert!(longest_read < 2 * PAGE, "{longest_read}");
+            Ok(())
+        });
+    });
+}
+
+/// The kernel would flush a backlog all at once, and an fsync of the write-ahead log would wait for that.
+#[test]
+#[ignore = "slow"]
+fn scratch_files_are_fsynced_as_they_are_written() {
+    seeds(1).check(|sim: &mut Sim<Store<Book>>| {
+        let probe = single_node(sim);
+        completes_within(sim, 300, async move |run: Run<Store<Book>>| -> Result {
+            append(&run, 0..30).await?;
+            run.sleep(COMPACTION).await;
+            assert_eq!(pages_in_scratch(&run), 30);
+            assert_eq!(probe.with(|probe| (probe.most_unsynced, probe.unsynced)), (8 << 20, 0));
             Ok(())
         });
     });
