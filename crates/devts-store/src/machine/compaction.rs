@@ -1,8 +1,10 @@
 //! Decides when to compact: when to fold the stored commands into a new stored state.
 //!
-//! A compaction also measures the size of the state, and produces the digest that nodes compare.
+//! A compaction also measures the size of the state, and takes the samples that nodes compare.
 
-use super::replay::{DecodedMachine, EncodedState, Source};
+use super::base::EncodedState;
+use super::compactor::{Source, Task};
+use super::replay::DecodedMachine;
 use super::samples::{MIN_INTERVAL, MIN_PERIOD, Sample, Samples, starts_period};
 use crate::error::{StoreError, invalid};
 use crate::storage::encoded::EncodedMachine;
@@ -10,15 +12,13 @@ use std::time::Duration;
 
 /// The minimum size of the stored commands that justifies a compaction.
 const MIN_COMMAND_BYTES: usize = 1 << 20;
-/// The pause after a compaction, as a multiple of its duration. A compaction encodes and decodes the whole
-/// state several times, so without this rest a busy store would spend much of its CPU time on compactions.
+/// The size of the commands at which a state is compacted, as a multiple of the state's size. The cost of a
+/// compaction is proportional to the state, so this fixes its cost per command. It also bounds checkpoints,
+/// snapshots and the replay after a restart, which contain those commands.
+const COMMANDS_PER_STATE: usize = 1;
+/// The pause before a compaction that the size of the commands does not call for, as a multiple of the
+/// duration of the previous one: after a failure, and on a nearly full volume.
 const REST_FACTOR: u32 = 9;
-/// A rest ends early when the stored commands reach this multiple of the state's size, because checkpoints
-/// and snapshots contain them.
-const RESTING_MULTIPLE: usize = 4;
-/// A rest also ends when the state and the commands together reach this size. That keeps their sum below
-/// [`EXCEPTIONAL_LEN`], beyond which samples and backups skip the running state.
-const RESTING_LEN: usize = 16 << 20;
 /// The size of state that turns encode per sample, on average. A state of three times this size is encoded
 /// for every third sample, and the other samples come from a replay on another thread.
 const ROUTINE_LEN: usize = 2 << 20;
@@ -69,22 +69,20 @@ pub(crate) fn period(encoded: &EncodedMachine) -> Duration {
     MIN_PERIOD * (1 << (encoded.state_len() / LARGE_STATE).max(1).ilog2())
 }
 
-/// Estimates the encoded size of the running state.
+/// Returns the encoded size of the running state, if each command has added its own length.
 fn running_len(encoded: &EncodedMachine) -> usize {
     encoded.state_len() + encoded.commands_len()
 }
 
-/// Returns whether the running state is small enough for a turn to encode it occasionally.
-pub(super) fn can_encode_in_turn(encoded: &EncodedMachine) -> bool {
-    running_len(encoded) <= EXCEPTIONAL_LEN
+/// Estimates the encoded size of the running state. Many commands replace or remove data, and counting them in
+/// full would keep a busy state of half of [`EXCEPTIONAL_LEN`] out of samples and backups.
+fn likely_len(encoded: &EncodedMachine) -> usize {
+    encoded.state_len() + encoded.commands_len() / 2
 }
 
-/// A compaction to start.
-pub(crate) struct NextCompaction {
-    /// The last command to fold into the state.
-    pub(crate) index: u64,
-    pub(crate) source: Source,
-    pub(crate) takes_sample: bool,
+/// Returns whether the running state is small enough for a turn to encode it occasionally.
+pub(super) fn can_encode_in_turn(encoded: &EncodedMachine) -> bool {
+    likely_len(encoded) <= EXCEPTIONAL_LEN
 }
 
 impl Compaction {
@@ -99,18 +97,18 @@ impl Compaction {
         encoded: &EncodedMachine,
         samples: &Samples,
         now: Duration,
-    ) -> Option<NextCompaction> {
+    ) -> Option<Task> {
         self.plan_if_idle(running, encoded, samples, now);
         // Until a skipped command is folded into the state, snapshots and backups contain it.
         let has_skipped = running.last_skipped > self.last_index.max(encoded.base().index);
         match self.planned.take() {
             Some(Sampling { index, served }) => {
                 let source = served.map_or(Source::Replay, Source::ServedAndReplay);
-                Some(NextCompaction { index, source, takes_sample: true })
+                Some(Task { index, source, takes_sample: true })
             }
             None if has_skipped || self.is_due(encoded, now) => {
                 let source = self.choose_source(running, encoded);
-                Some(NextCompaction { index: encoded.last(), source, takes_sample: false })
+                Some(Task { index: encoded.last(), source, takes_sample: false })
             }
             None => None,
         }
@@ -178,7 +176,7 @@ impl Compaction {
     }
 
     fn plan(&mut self, running: &DecodedMachine, encoded: &EncodedMachine, max_len: usize) {
-        let served = (running_len(encoded) <= max_len).then(|| running.encode().ok()).flatten();
+        let served = (likely_len(encoded) <= max_len).then(|| running.encode().ok()).flatten();
         self.replayed_samples = if served.is_some() { 0 } else { self.replayed_samples + 1 };
         self.planned = Some(Sampling { index: encoded.last(), served });
     }
@@ -219,62 +217,72 @@ impl Compaction {
         if self.is_current(encoded) || (self.has_failed && is_resting) {
             return false;
         }
-        let is_large = encoded.commands_len() >= self.command_limit(encoded.state_len(), is_resting);
+        let is_large = encoded.commands_len() >= self.command_limit(encoded.state_len());
         is_large || self.refusal(encoded).is_some() || (self.is_short_of_space && !is_resting)
     }
 
     /// Returns the size of the commands at which a state of `len` bytes is compacted.
-    fn command_limit(&self, len: usize, is_resting: bool) -> usize {
+    fn command_limit(&self, len: usize) -> usize {
         // Only a compaction measures the state, so one is due before the state can be far past the 80 % at
         // which its size is announced, and again at the limit.
         let mark = if len < self.max_bytes / 5 * 4 { self.max_bytes / 10 * 9 } else { self.max_bytes };
         let headroom = mark.saturating_sub(len);
-        let limit = (len / 2).min(headroom).max(MIN_COMMAND_BYTES);
-        if !is_resting {
-            return limit;
-        }
-        // Half of the headroom is left for the commands that arrive during the compaction.
-        let while_resting = len.saturating_mul(RESTING_MULTIPLE).min(RESTING_LEN.saturating_sub(len));
-        limit.max(while_resting.min(headroom / 2))
+        // A command can add more than its length, and others arrive during the compaction. So the commands get
+        // only half of the headroom, unless that is less than half of the state.
+        let share_of_headroom = (len / 2).clamp(headroom / 2, headroom);
+        len.saturating_mul(COMMANDS_PER_STATE).min(share_of_headroom).max(MIN_COMMAND_BYTES)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Compaction, EncodedMachine};
+    use super::{Compaction, EncodedMachine, can_encode_in_turn};
     use crate::storage::encoded::BaseState;
     use bytes::Bytes;
     use std::time::Duration;
 
     const MIB: usize = 1 << 20;
 
-    /// Returns how many MiB of commands start a compaction at `millis`, after one from 0 to 100 ms.
-    fn due_at(max_mib: usize, state_mib: usize, millis: u64) -> u64 {
+    /// Returns a schedule whose last compaction ran from 0 to 100 ms.
+    fn schedule(max_mib: usize) -> Compaction {
         let mut compaction = Compaction::new(max_mib * MIB);
         compaction.succeeded(0, Duration::ZERO, Duration::from_millis(100));
+        compaction
+    }
+
+    /// Adds commands of 1 MiB to a state, until a compaction is due at `millis`.
+    fn fill_until_due(compaction: &Compaction, state_mib: usize, millis: u64) -> EncodedMachine {
         let mut encoded = EncodedMachine::default();
         let state = Bytes::from(vec![0; state_mib * MIB]).into();
         encoded.replace_base(BaseState { state, ..BaseState::default() });
-        let mut commands = 0;
         while !compaction.is_due(&encoded, Duration::from_millis(millis)) {
-            commands += 1;
-            encoded.push(commands, &vec![0; MIB]);
+            encoded.push(encoded.last() + 1, &vec![0; MIB]);
         }
-        commands
+        encoded
     }
 
     #[test]
-    fn compaction_rests_nine_times_as_long_as_it_took() {
-        assert_eq!([999, 1000].map(|millis| due_at(64, 2, millis)), [8, 1]);
+    fn compaction_is_due_once_the_commands_are_as_large_as_the_state() {
+        for millis in [100, 60_000] {
+            let due = |state_mib| fill_until_due(&schedule(256), state_mib, millis).last();
+            assert_eq!([0, 2, 11, 20, 50].map(due), [1, 2, 11, 20, 50]);
+        }
     }
 
     #[test]
-    fn rest_leaves_tiny_and_large_states_their_usual_limits() {
-        assert_eq!([0, 6, 20].map(|state_mib| due_at(256, state_mib, 100)), [1, 10, 10]);
+    fn compaction_is_due_earlier_near_the_size_limit() {
+        let due = |state_mib| fill_until_due(&schedule(100), state_mib, 100).last();
+        assert_eq!([30, 40, 50, 70, 85, 100].map(due), [30, 25, 25, 20, 15, 1]);
     }
 
     #[test]
-    fn rest_ends_halfway_to_the_size_limit() {
-        assert_eq!(due_at(10, 3, 100), 3);
+    fn nearly_full_volume_gets_a_compaction_after_the_rest() {
+        let compaction = Compaction { is_short_of_space: true, ..schedule(256) };
+        assert_eq!([999, 1000].map(|millis| fill_until_due(&compaction, 20, millis).last()), [20, 1]);
+    }
+
+    #[test]
+    fn busy_state_of_21_mib_can_be_sampled_and_backed_up_as_it_is_served() {
+        assert!(can_encode_in_turn(&fill_until_due(&schedule(256), 21, 100)));
     }
 }

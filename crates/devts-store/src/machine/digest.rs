@@ -4,7 +4,6 @@
 use crate::storage::blob::Blob;
 use crate::storage::scratch::BLOCK;
 use crate::support::hash::{hash_bytes, hash_words};
-use bytes::Buf;
 use serde::{Deserialize, Serialize};
 use std::io;
 
@@ -29,8 +28,9 @@ pub(crate) struct Digest {
 impl Digest {
     /// Computes the digest of a value. The input must be well-formed CBOR that this node has encoded.
     pub(crate) fn of(value: &Blob) -> Result<Digest, String> {
-        let mut input = Input { unread: value.clone(), window: Vec::new(), start: 0, end: 0, open_tags: 0 };
-        next(&mut input).map_err(|error| error.to_string())
+        let mut digester = Digester::default();
+        digester.push_blob(value.clone()).map_err(|error| error.to_string())?;
+        Ok(digester.finish())
     }
 
     pub(super) fn then(self, next: Digest) -> Digest {
@@ -41,85 +41,144 @@ impl Digest {
     }
 }
 
-struct Input {
-    unread: Blob,
-    window: Vec<u8>,
-    /// The range of `window` that has been consumed of the current item. A tag is hashed together with its
-    /// content, so the outermost tag remains the current item until it is complete.
-    start: usize,
-    end: usize,
-    open_tags: u32,
+/// Computes the digest of a value whose encoding arrives in pieces.
+#[derive(Default)]
+pub(super) struct Digester {
+    /// The start of an item that continues in the next piece.
+    incomplete: Vec<u8>,
+    /// The containers around the next item, outermost first.
+    open: Vec<Container>,
+    /// The digest of the value, once it is complete.
+    value: Digest,
 }
 
-impl Input {
-    /// Adds `len` bytes to the current item.
-    fn advance(&mut self, len: usize) -> io::Result<()> {
-        self.end += len;
-        if self.end > self.window.len() {
-            let next = self.unread.split_to((self.end - self.window.len()).next_multiple_of(BLOCK) as u64);
-            self.window.drain(..self.start);
-            self.end -= std::mem::take(&mut self.start);
-            self.window.extend_from_slice(&next.into_bytes()?);
+impl Digester {
+    pub(super) fn push(&mut self, piece: &[u8]) {
+        let mut bytes = std::mem::take(&mut self.incomplete);
+        bytes.extend_from_slice(piece);
+        let mut consumed = 0;
+        while let Some((token, len)) = Token::parse(&bytes[consumed..]) {
+            self.add(token, &bytes[consumed..][..len]);
+            consumed += len;
+        }
+        bytes.drain(..consumed);
+        self.incomplete = bytes;
+    }
+
+    /// This blocks if the bytes are in a file.
+    pub(super) fn push_blob(&mut self, mut blob: Blob) -> io::Result<()> {
+        while !blob.is_empty() {
+            self.push(&blob.split_to(BLOCK as u64).into_bytes()?);
         }
         Ok(())
     }
 
-    /// Consumes the stop code, if that is next.
-    fn take_stop_code(&mut self) -> io::Result<bool> {
-        self.advance(1)?;
-        let is_stop_code = self.window[self.end - 1] == END;
-        self.end -= usize::from(!is_stop_code);
-        Ok(is_stop_code)
+    pub(super) fn finish(self) -> Digest {
+        self.value
+    }
+
+    fn add(&mut self, token: Token, bytes: &[u8]) {
+        let mut item = match token {
+            Token::Leaf => {
+                let hash = hash_bytes(bytes);
+                Digest { content: hash, order: hash }
+            }
+            Token::Start { major, len: Some(0) } => Container::new(major, Some(0)).digest(),
+            Token::Start { major, len } => return self.open.push(Container::new(major, len)),
+            Token::End => self.open.pop().expect("the CBOR is well-formed").digest(),
+        };
+        // The last item of a container completes it, and that may complete the next one.
+        while let Some(container) = self.open.last_mut() {
+            container.add(item);
+            if container.missing != Some(0) {
+                return;
+            }
+            item = container.digest();
+            self.open.pop();
+        }
+        self.value = item;
     }
 }
 
-/// Consumes the next CBOR item and returns its digest.
-fn next(rest: &mut Input) -> io::Result<Digest> {
-    if rest.open_tags == 0 {
-        rest.start = rest.end;
-    }
-    rest.advance(1)?;
-    let first = rest.window[rest.end - 1];
-    let number = match first & 31 {
-        short @ 0..24 => Some(u64::from(short)),
-        long @ 24..28 => {
-            let len = 1 << (long - 24);
-            rest.advance(len)?;
-            Some((&rest.window[rest.end - len..]).get_uint(len))
-        }
-        _ => None,
-    };
-    match (first >> 5, number) {
-        (BYTES | TEXT, Some(len)) => rest.advance(len as usize)?,
-        (major @ (BYTES | TEXT | LIST | MAP), len) => return items(major, len, rest),
-        (TAG, _) => {
-            rest.open_tags += 1;
-            next(rest)?;
-            rest.open_tags -= 1;
-        }
-        _ => {}
-    }
-    let hash = hash_bytes(&rest.window[rest.start..rest.end]);
-    Ok(Digest { content: hash, order: hash })
+enum Token {
+    /// A number, a string of definite length, a simple value, or one of those with tags. It is hashed as it
+    /// is encoded.
+    Leaf,
+    /// The header of an array, of a map, or of a string in chunks.
+    Start { major: u8, len: Option<u64> },
+    /// The stop code of a container that has no length.
+    End,
 }
 
-/// Consumes `len` items, or all items up to the stop code, and returns their combined digest.
-fn items(major: u8, len: Option<u64>, rest: &mut Input) -> io::Result<Digest> {
-    let mut all = Digest::default();
-    let mut count = 0;
-    while !len.map_or_else(|| rest.take_stop_code(), |len| Ok(count == len))? {
-        let item = next(rest)?;
-        let item = if major == MAP { item.then(next(rest)?) } else { item };
-        all.content = all.content.wrapping_add(item.content);
-        all.order = if major == MAP { all.order.wrapping_add(item.order) } else { all.then(item).order };
-        count += 1;
+impl Token {
+    /// Returns the first token and its length, if `bytes` has all of it.
+    fn parse(bytes: &[u8]) -> Option<(Token, usize)> {
+        let mut len = 0;
+        loop {
+            let first = *bytes.get(len)?;
+            len += 1;
+            let number = match first & 31 {
+                short @ 0..24 => Some(u64::from(short)),
+                long @ 24..28 => {
+                    let number = bytes.get(len..len + (1 << (long - 24)))?;
+                    len += number.len();
+                    Some(number.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
+                }
+                _ => None,
+            };
+            let token = match (first >> 5, number) {
+                (TAG, _) => continue,
+                (BYTES | TEXT, Some(payload)) => {
+                    len += payload as usize;
+                    Token::Leaf
+                }
+                (major @ (BYTES | TEXT | LIST | MAP), len) => Token::Start { major, len },
+                _ if first == END => Token::End,
+                _ => Token::Leaf,
+            };
+            return (len <= bytes.len()).then_some((token, len));
+        }
     }
-    Ok(all.then(Digest { content: major.into(), order: major.into() }))
+}
+
+/// An array, a map or a string in chunks, with the items that it has so far.
+struct Container {
+    major: u8,
+    /// The number of elements or entries that follow, unless a stop code marks their end.
+    missing: Option<u64>,
+    /// The key of the map entry whose value is next.
+    key: Option<Digest>,
+    items: Digest,
+}
+
+impl Container {
+    fn new(major: u8, len: Option<u64>) -> Container {
+        Container { major, missing: len, key: None, items: Digest::default() }
+    }
+
+    fn add(&mut self, mut item: Digest) {
+        if self.major == MAP {
+            let Some(key) = self.key.take() else {
+                self.key = Some(item);
+                return;
+            };
+            item = key.then(item);
+            self.items.order = self.items.order.wrapping_add(item.order);
+        } else {
+            self.items.order = hash_words(&[self.items.order, item.order]);
+        }
+        self.items.content = self.items.content.wrapping_add(item.content);
+        self.missing = self.missing.map(|missing| missing - 1);
+    }
+
+    fn digest(&self) -> Digest {
+        self.items.then(Digest { content: self.major.into(), order: self.major.into() })
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Blob, Digest};
+    use super::{Blob, Digest, Digester};
 
     fn digest(value: &[u8]) -> Digest {
         Digest::of(&Blob::Memory(value.to_vec().into())).unwrap()
@@ -160,5 +219,19 @@ mod tests {
     fn digest_matches_golden_values() {
         let digest = digest(b"\xa2\x01\x61a\x02\x82\x03\x04");
         assert_eq!(digest, Digest { content: 0x9c75_4564_f413_7bf2, order: 0x83e3_016e_3cc8_f653 });
+    }
+
+    #[test]
+    fn digest_does_not_depend_on_the_size_of_the_pieces() {
+        // {"a": [[], {}, 2(h'0102'), -70000, 0.5, null],
+        //  (_ "b", "cd"): {_ 1: [_ h'', "0123456789abcdefghijklmnop"]}}
+        let value = b"\xa2\x61a\x86\x80\xa0\xc2\x42\x01\x02\x3a\x00\x01\x11\x6f\xfb\x3f\xe0\0\0\0\0\0\0\xf6\
+            \x7f\x61b\x62cd\xff\xbf\x01\x9f\x40\x78\x1a0123456789abcdefghijklmnop\xff\xff";
+        let expected = Digest { content: 0x11d3_115f_2c86_a08a, order: 0xb836_baf3_7f82_e761 };
+        for piece in 1..=value.len() {
+            let mut digester = Digester::default();
+            value.chunks(piece).for_each(|piece| digester.push(piece));
+            assert_eq!(digester.finish(), expected, "{piece}");
+        }
     }
 }

@@ -20,6 +20,14 @@ pub(crate) trait AnyReply: Any + fmt::Debug + Send {}
 
 impl<T: Any + fmt::Debug + Send> AnyReply for T {}
 
+/// How a state encodes types such as `IpAddr`, for which serde has two representations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Representation {
+    Compact,
+    /// Only for a state that cannot be decoded from the compact one.
+    HumanReadable,
+}
+
 /// An instance of a state machine.
 pub(crate) trait AnyMachine: Any + Send {
     /// Decodes a command and applies it.
@@ -28,7 +36,7 @@ pub(crate) trait AnyMachine: Any + Send {
     fn encode(&self) -> Result<Bytes, String>;
 
     /// Encodes the state in pieces. Returns whether the caller must check that the result decodes.
-    fn write(&self, is_human_readable: bool, out: &mut dyn FnMut(&[u8])) -> Result<bool, String>;
+    fn write(&self, representation: Representation, out: &mut dyn FnMut(&[u8])) -> Result<bool, String>;
 
     fn publish_gauges(&self, node: &Cluster, time: Duration);
 
@@ -45,7 +53,8 @@ impl<M: Machine> AnyMachine for M {
         encode(self)
     }
 
-    fn write(&self, is_human_readable: bool, out: &mut dyn FnMut(&[u8])) -> Result<bool, String> {
+    fn write(&self, representation: Representation, out: &mut dyn FnMut(&[u8])) -> Result<bool, String> {
+        let is_human_readable = representation == Representation::HumanReadable;
         let notes = guard(|| write_cbor(self, is_human_readable, out).map_err(|error| error.to_string()))?;
         Ok(notes.is_format_sensitive)
     }

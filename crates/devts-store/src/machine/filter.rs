@@ -13,6 +13,9 @@ use std::fmt;
 
 type Names = &'static [&'static str];
 
+/// The start and the length of a field's name, and of its parent's.
+type FieldAddress = ((usize, usize), (usize, usize));
+
 /// One occurrence of a struct field in the input.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Field<'a> {
@@ -29,6 +32,13 @@ impl<'a> Field<'a> {
     /// Identifies a field that does not come from an input.
     pub(crate) fn named(parent: &'a str, name: &'a str) -> Field<'a> {
         Field { parent, name, depth: 0, is_known: true }
+    }
+
+    /// Returns the place of the names in memory, for a field of an input that the type knows. Such names are
+    /// static, so fields with the same address are the same field.
+    pub(super) fn address(self) -> Option<FieldAddress> {
+        let address = |text: &str| (text.as_ptr().addr(), text.len());
+        self.is_known.then(|| (address(self.name), address(self.parent)))
     }
 }
 

@@ -3,14 +3,17 @@
 //! Each node applies a command to its running state, and appends it to the encoded state in its map. So a
 //! store with a state machine uses the same log, files and messages as one without.
 
+mod base;
 pub(crate) mod callers;
 pub(crate) mod check;
 pub(crate) mod clock;
 pub(crate) mod compaction;
+pub(crate) mod compactor;
 pub(crate) mod digest;
 pub(crate) mod envelope;
 pub(crate) mod erased;
 pub(crate) mod events;
+pub(crate) mod field_set;
 pub(crate) mod fields;
 mod filter;
 pub(crate) mod format;
@@ -18,6 +21,7 @@ mod head;
 pub(crate) mod loan;
 pub(crate) mod observers;
 pub(crate) mod replay;
+mod round_trip;
 pub(crate) mod running;
 pub(crate) mod samples;
 pub(crate) mod served;

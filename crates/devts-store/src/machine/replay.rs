@@ -2,24 +2,24 @@
 //! on a blocking thread.
 
 use super::At;
-use super::digest::Digest;
+use super::base::EncodedState;
 use super::envelope::Envelope;
 use super::erased::{AnyMachine, AnyReply, MachineType};
 use super::events::collector::Collector;
-use super::fields::{FieldSet, FieldUsage};
+use super::field_set::FieldSet;
+use super::fields::FieldUsage;
 use super::filter::Field;
 use super::format::{catch, guard, is_missing_field, panicked};
 use super::head;
 use super::loan::LendableState;
+use super::round_trip::decode_with_fields;
 use super::state_writer::{encoded_len, write_state};
 use super::timers::{PendingTimers, Refusals};
 use crate::compat::head::BaseContents;
-use crate::storage::blob::Blob;
 use crate::storage::encoded::{BaseState, EncodedMachine, freed_in_steps};
 use crate::storage::scratch::Scratch;
 use crate::triage::{Suspect, Triage};
 use std::borrow::Cow;
-use std::cell::RefCell;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,20 +38,6 @@ pub(crate) struct DecodedMachine {
 impl fmt::Debug for DecodedMachine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DecodedMachine").field("time", &self.time).finish_non_exhaustive()
-    }
-}
-
-/// An encoded state, and the timers that were pending in it.
-pub(crate) struct EncodedState {
-    state: Blob,
-    timers: PendingTimers,
-    /// The time of the last command.
-    time: Duration,
-}
-
-impl EncodedState {
-    fn digest(&self) -> Result<Digest, String> {
-        Ok(self.timers.extend_digest(Digest::of(&self.state)?))
     }
 }
 
@@ -143,7 +129,7 @@ impl DecodedMachine {
         }
         if !encoded.has_base() {
             let initial = || DecodedMachine::initial(machine_type).encode();
-            let (base, _) = guard(|| to_base(machine_type, scratch, initial()?, 0, FieldSet::default()))
+            let base = guard(|| initial()?.into_checked_base(machine_type, scratch, 0, FieldSet::default()))
                 .map_err(|why| format!("cannot store the initial state of `{}`: {why}", machine_type.name))?;
             encoded.replace_base(base);
         }
@@ -172,22 +158,24 @@ impl DecodedMachine {
         if encoded_len(&*self.state, scratch).ok()? == base.state.len() {
             return None;
         }
-        let (written, ()) = write_state(self.machine_type, scratch, || Ok((&*self.state, ()))).ok()?;
+        let (written, ()) =
+            write_state(self.machine_type, scratch, || Ok((&*self.state, ())), |_, _| false).ok()?;
         if written.len() == base.state.len() {
             return None; // unchanged too, but in the human-readable representation
         }
         let (contents, timers) = head::read(base).ok()?;
-        let (_, stored) = decode_with_fields(self.machine_type, &contents.state, true).ok()?;
-        let (_, current) = decode_with_fields(self.machine_type, &written, false).ok()?;
+        let (_, stored) =
+            decode_with_fields(self.machine_type, &contents.state, &|field| !field.is_known).ok()?;
+        let (_, current) = decode_with_fields(self.machine_type, &written, &|_| false).ok()?;
         if current.iter().all(|field| stored.contains(field)) {
             return None;
         }
         let written = EncodedState { state: written, timers, time: self.time };
-        to_base(self.machine_type, scratch, written, base.index, in_use).ok().map(|(base, _)| base)
+        written.into_checked_base(self.machine_type, scratch, base.index, in_use).ok()
     }
 
     /// Applies the commands after the base, up to this index.
-    fn replay(
+    pub(super) fn replay(
         &mut self,
         scratch: &Scratch,
         triage: &Triage,
@@ -206,7 +194,10 @@ impl DecodedMachine {
     }
 
     /// Decodes the state in a base. Also returns the fields that it is known to use.
-    fn read(machine_type: MachineType, base: &BaseState) -> Result<(DecodedMachine, FieldSet), String> {
+    pub(super) fn read(
+        machine_type: MachineType,
+        base: &BaseState,
+    ) -> Result<(DecodedMachine, FieldSet), String> {
         DecodedMachine::decode(machine_type, base).map_err(|why| {
             let advice = match is_missing_field(&why) {
                 true => "If this binary has added the field, give it `#[serde(default)]`",
@@ -226,7 +217,7 @@ impl DecodedMachine {
                 let is_droppable = |field: Field<'_>| !field.is_known && defaults.contains(field);
                 ((machine_type.decode)(&bytes, &is_droppable)?, in_use.clone())
             }
-            None => decode_with_fields(machine_type, &bytes, false)?,
+            None => decode_with_fields(machine_type, &bytes, &|_| false)?,
         };
         let state = LendableState::new(state);
         Ok((DecodedMachine { machine_type, state, timers, time, last_skipped: 0 }, in_use))
@@ -286,184 +277,4 @@ fn check_disk_machine(machine_type: MachineType, encoded: &mut EncodedMachine) -
         ));
     }
     Ok(())
-}
-
-/// The result of [`compact`].
-pub(crate) struct Compacted {
-    pub(crate) base: BaseState,
-    pub(crate) digest: Digest,
-    /// The digest of the replayed state, if the base was made of the served state instead.
-    pub(crate) replayed: Option<Digest>,
-}
-
-/// Where a compaction gets the new state from.
-pub(crate) enum Source {
-    /// It replays the commands on the old base.
-    Replay,
-    /// This is the encoding of the running state.
-    Served(EncodedState),
-    /// As `Served`, and a replay checks that the commands reproduce that state.
-    ServedAndReplay(EncodedState),
-}
-
-/// Folds the commands up to this index into a new base. A served state must be the one at that index.
-pub(super) fn compact(
-    machine_type: MachineType,
-    scratch: &Scratch,
-    triage: &Triage,
-    encoded: &EncodedMachine,
-    index: u64,
-    source: Source,
-) -> Result<Compacted, String> {
-    let replay = || {
-        let (state, (timers, time, in_use)) = write_state(machine_type, scratch, || {
-            let (mut loaded, in_use) = DecodedMachine::read(machine_type, encoded.base())?;
-            loaded.replay(scratch, &triage.untraced(), encoded, index)?;
-            Ok((loaded.state, (loaded.timers, loaded.time, in_use)))
-        })?;
-        Ok::<_, String>((EncodedState { state, timers, time }, in_use))
-    };
-    let (state, in_use, replayed) = match source {
-        Source::Replay => replay().map(|(state, in_use)| (state, in_use, None))?,
-        Source::Served(state) => (state, DecodedMachine::read(machine_type, encoded.base())?.1, None),
-        Source::ServedAndReplay(state) => {
-            let (replayed, in_use) = replay()?;
-            (state, in_use, Some(replayed.digest()?))
-        }
-    };
-    let (base, digest) = to_base(machine_type, scratch, state, index, in_use)?;
-    Ok(Compacted { base, digest, replayed })
-}
-
-/// Returns the warning for a replay up to `index` whose result differs from the running state.
-pub(super) fn not_reproduced(machine_type: MachineType, index: u64) -> String {
-    format!(
-        "replaying the commands up to {index} on the stored state of `{}` does not reproduce the running \
-         state, so a restart would change it. `apply` must be deterministic, and every field that it depends \
-         on must be serialized",
-        machine_type.name
-    )
-}
-
-/// Builds a base from an encoded state, after checking that the state survives a round trip.
-pub(super) fn to_base(
-    machine_type: MachineType,
-    scratch: &Scratch,
-    EncodedState { state: written, timers, time }: EncodedState,
-    index: u64,
-    in_use: FieldSet,
-) -> Result<(BaseState, Digest), String> {
-    let digest = Digest::of(&written)?;
-    let (state, present) =
-        write_state(machine_type, scratch, move || decode_with_fields(machine_type, &written, false))?;
-    if Digest::of(&state)?.content != digest.content {
-        return Err("it changes when it is serialized and deserialized".into());
-    }
-    let fields = FieldUsage::of(machine_type, scratch, &state, digest, &present, in_use);
-    let head = head::write(time, fields, &timers)?;
-    Ok((BaseState { head, state, index }, timers.extend_digest(digest)))
-}
-
-/// Decodes a state, and collects the fields that occur in it.
-fn decode_with_fields(
-    machine_type: MachineType,
-    bytes: &Blob,
-    drops_unknown: bool,
-) -> Result<(Box<dyn AnyMachine>, FieldSet), String> {
-    let present = RefCell::new(FieldSet::default());
-    let collect = |field: Field<'_>| {
-        present.borrow_mut().insert(field);
-        drops_unknown && !field.is_known
-    };
-    let state = (machine_type.decode)(bytes, &collect)?;
-    Ok((state, present.into_inner()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{
-        At, BaseState, DecodedMachine, EncodedMachine, Envelope, MachineType, Scratch, Source, Triage,
-        compact,
-    };
-    use crate::Machine;
-    use crate::machine::erased::downcast_state;
-    use crate::machine::format::encode;
-    use serde::{Deserialize, Serialize};
-    use std::time::Duration;
-
-    /// Does not round-trip: `Twice` is deserialized as `Once`.
-    #[derive(Debug, PartialEq, Serialize, Deserialize)]
-    #[serde(untagged)]
-    enum Amount {
-        Once(f64),
-        Twice(u64),
-    }
-
-    #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-    struct Stock {
-        tea: u64,
-        #[serde(default)]
-        rest: Option<Amount>,
-    }
-
-    impl Machine for Stock {
-        const NAME: &'static str = "stock";
-        type Command = u64;
-        type Reply = ();
-
-        fn apply(&mut self, boxes: u64, _at: &mut At) {
-            self.tea += boxes;
-            self.rest = (boxes == 0).then_some(Amount::Twice(1));
-        }
-    }
-
-    /// Builds a stored state with `tea: 2` at 300 s, embedded in its head, followed by these commands.
-    fn stored(commands: &[u64]) -> EncodedMachine {
-        let head = b"\xa2\x65state\x46\xa1\x63tea\x02\x64time\xa2\x64secs\x19\x01\x2c\x65nanos\x00";
-        let mut encoded = EncodedMachine::default();
-        encoded.replace_base(BaseState { head: head[..].into(), ..BaseState::default() });
-        for (index, boxes) in (1..).zip(commands) {
-            let sent = Envelope {
-                id: index,
-                time: Duration::ZERO,
-                command: Some(encode(boxes).unwrap().to_vec().into()),
-            };
-            encoded.push(index, &sent.encode());
-        }
-        encoded
-    }
-
-    #[test]
-    fn compaction_preserves_the_state() {
-        let stock = MachineType::of::<Stock>();
-        let tea = |loaded: &DecodedMachine| downcast_state::<Stock>(&*loaded.state).tea;
-        let mut encoded = stored(&[10, 100, 1000]);
-        for index in 1..=3 {
-            let loaded = DecodedMachine::of(stock, &mut encoded).unwrap();
-            assert_eq!((tea(&loaded), loaded.time.as_secs()), (1112, 300));
-            encoded.replace_base(
-                compact(stock, &Scratch::default(), &Triage::default(), &encoded, index, Source::Replay)
-                    .unwrap()
-                    .base,
-            );
-        }
-        assert_eq!(
-            (tea(&DecodedMachine::of(stock, &mut encoded).unwrap()), encoded.commands_len()),
-            (1112, 0)
-        );
-    }
-
-    #[test]
-    fn compaction_fails_if_the_state_does_not_round_trip() {
-        let refused = compact(
-            MachineType::of::<Stock>(),
-            &Scratch::default(),
-            &Triage::default(),
-            &stored(&[0]),
-            1,
-            Source::Replay,
-        )
-        .err();
-        assert_eq!(refused.as_deref(), Some("it changes when it is serialized and deserialized"));
-    }
 }

@@ -1,15 +1,17 @@
 //! The running state machine of a node: it applies committed commands, and notifies callers, observers and
 //! subscribers.
 
+use super::base::Profile;
 use super::callers::Callers;
 use super::check::Verifier;
-use super::compaction::{Compaction, NextCompaction, can_encode_in_turn};
+use super::compaction::{Compaction, can_encode_in_turn};
+use super::compactor::{Compacted, Compactor, not_reproduced};
 use super::erased::{AnyMachine, MachineType};
 use super::events::announcer::Announcer;
 use super::format::catch;
 use super::observers::{Observer, Observers, Scope};
-use super::replay::{Compacted, DecodedMachine, Effects, compact, not_reproduced};
-use super::samples::{Sample, Samples};
+use super::replay::{DecodedMachine, Effects};
+use super::samples::Samples;
 use super::served::ServedState;
 use super::state_thread::StateThread;
 use super::timers::PendingTimers;
@@ -45,6 +47,8 @@ pub(crate) struct RunningMachine {
     /// The first index at which a replay has not reproduced the running state.
     not_reproduced_at: Option<u64>,
     compaction: Compaction,
+    /// The profile of the stored state, if a compaction of this process has built that state.
+    profile: Option<Profile>,
     /// Set while a compaction is running, even of a state that has been replaced since.
     compacting: Busy,
     /// The schema fingerprints of the commands and of the state.
@@ -61,7 +65,6 @@ pub(crate) struct RunningMachine {
 /// A compaction that is running on another thread.
 pub(crate) struct RunningCompaction {
     index: u64,
-    takes_sample: bool,
     started: Duration,
     _busy: BusyToken,
 }
@@ -93,6 +96,7 @@ impl RunningMachine {
             has_diverged: false,
             not_reproduced_at: None,
             compaction: Compaction::new(machine_type.max_bytes),
+            profile: None,
             compacting: Busy::default(),
             fingerprints: (machine_type.schemas)().map(|schema| hash_bytes(schema.as_bytes())),
             callers: Callers::default(),
@@ -162,9 +166,7 @@ impl RunningMachine {
     pub(crate) fn served_state(&self, encoded: &EncodedMachine) -> Option<ServedState> {
         let is_needed = self.has_diverged || can_encode_in_turn(encoded);
         is_needed.then(|| ServedState {
-            machine_type: self.machine_type,
-            scratch: self.scratch.clone(),
-            triage: self.triage.clone(),
+            compactor: self.compactor(),
             state: self.running.encode(),
             has_diverged: self.has_diverged,
         })
@@ -225,6 +227,7 @@ impl RunningMachine {
         self.callers.on_state_replaced();
         self.observers.mark_everything_changed();
         self.compaction = Compaction::new(self.machine_type.max_bytes);
+        self.profile = None;
         self.samples = Samples::default();
         self.not_reproduced_at = None;
         discard(node, std::mem::replace(&mut self.running, loaded));
@@ -260,19 +263,21 @@ impl RunningMachine {
         if self.is_compacting() {
             return None;
         }
-        let NextCompaction { index, source, takes_sample } =
-            self.compaction.next(&self.running, encoded, &self.samples, now)?;
-        let machine_type = self.machine_type;
+        let task = self.compaction.next(&self.running, encoded, &self.samples, now)?;
+        let running = RunningCompaction { index: task.index, started: now, _busy: self.compacting.set() };
+        let compactor = self.compactor();
         let encoded = encoded.clone();
-        let scratch = self.scratch.clone();
-        let triage = self.triage.clone();
         let thread = self.thread.clone();
-        let work = move || {
-            thread.run(encoded, move |encoded| {
-                compact(machine_type, &scratch, &triage, &encoded, index, source)
-            })
-        };
-        Some((RunningCompaction { index, takes_sample, started: now, _busy: self.compacting.set() }, work))
+        Some((running, move || thread.run(encoded, move |encoded| compactor.compact(&encoded, task))))
+    }
+
+    fn compactor(&self) -> Compactor {
+        Compactor {
+            machine_type: self.machine_type,
+            scratch: self.scratch.clone(),
+            triage: self.triage.clone(),
+            profile: self.profile.clone(),
+        }
     }
 
     /// Records the result of a compaction, whose state must not have been replaced meanwhile. Returns the new
@@ -283,7 +288,7 @@ impl RunningMachine {
         result: Result<Compacted, String>,
         node: &Cluster,
     ) -> Option<BaseState> {
-        let Compacted { base, digest, replayed } = match result {
+        let Compacted { base, profile, sample, is_reproduced } = match result {
             Ok(compacted) => compacted,
             Err(why) => {
                 self.compaction.failed(running.index, running.started, node.now());
@@ -293,11 +298,12 @@ impl RunningMachine {
                 return None;
             }
         };
-        if running.takes_sample {
-            self.samples.add(running.index, Sample { digest, is_served: replayed.is_some(), tag: 0 });
+        self.profile = Some(profile);
+        if let Some(sample) = sample {
+            self.samples.add(running.index, sample);
         }
         self.compaction.succeeded(running.index, running.started, node.now());
-        if replayed.is_some_and(|replayed| replayed.content != digest.content) {
+        if !is_reproduced {
             self.has_diverged = true;
             self.not_reproduced_at.get_or_insert(base.index);
             let text = not_reproduced(self.machine_type, base.index);

@@ -3,14 +3,12 @@
 //! A backup normally holds an earlier state and the commands after it. If `apply` is not deterministic or
 //! reads a field that is not serialized, replaying those commands would restore another state.
 
-use super::erased::MachineType;
-use super::fields::FieldSet;
-use super::replay::{Compacted, EncodedState, Source, compact, not_reproduced, to_base};
+use super::base::EncodedState;
+use super::compactor::{Compacted, Compactor, Source, Task, not_reproduced};
+use super::field_set::FieldSet;
 use crate::error::{StoreError, invalid};
 use crate::storage::encoded::EncodedMachine;
-use crate::storage::scratch::Scratch;
 use crate::support::logging::warn_throttled;
-use crate::triage::Triage;
 use devts::Cluster;
 use devts::toolkit::unblock_disk;
 
@@ -18,9 +16,7 @@ const LOG_TARGET: &str = "devts_nodes::store::machine::served";
 
 /// The encoding of a node's running state.
 pub(crate) struct ServedState {
-    pub(super) machine_type: MachineType,
-    pub(super) scratch: Scratch,
-    pub(super) triage: Triage,
+    pub(super) compactor: Compactor,
     pub(super) state: Result<EncodedState, String>,
     /// Whether the node has seen two different states after the same command.
     pub(super) has_diverged: bool,
@@ -34,13 +30,14 @@ impl ServedState {
         encoded: &mut EncodedMachine,
         node: &Cluster,
     ) -> Result<(), StoreError> {
-        let ServedState { machine_type, scratch, triage, state, has_diverged } = self;
+        let ServedState { compactor, state, has_diverged } = self;
+        let machine_type = compactor.machine_type;
         let index = encoded.last();
         if has_diverged {
             let base = unblock_disk(node, move || {
-                to_base(machine_type, &scratch, state?, index, FieldSet::default())
+                state?.into_checked_base(machine_type, &compactor.scratch, index, FieldSet::default())
             });
-            let (base, _) = base.await.map_err(|why| {
+            let base = base.await.map_err(|why| {
                 let text = format!("cannot back up the state of `{}`: {why}", machine_type.name);
                 warn_throttled(node, LOG_TARGET, "backup", text);
                 invalid::UNSTORABLE_STATE
@@ -50,14 +47,13 @@ impl ServedState {
         }
         let stored = encoded.clone();
         let compared = unblock_disk(node, move || {
-            compact(machine_type, &scratch, &triage, &stored, index, Source::ServedAndReplay(state?))
+            let order = Task { index, source: Source::ServedAndReplay(state?), takes_sample: false };
+            compactor.compact(&stored, order)
         })
         .await;
         // If the state cannot be stored, the earlier state and its commands are the only possible backup. The
         // next compaction reports the reason.
-        if let Ok(Compacted { base, digest, replayed: Some(replayed) }) = compared
-            && replayed.content != digest.content
-        {
+        if let Ok(Compacted { base, is_reproduced: false, .. }) = compared {
             warn_throttled(node, LOG_TARGET, "replay", not_reproduced(machine_type, index));
             encoded.replace_base(base);
         }

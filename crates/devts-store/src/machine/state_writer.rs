@@ -1,48 +1,49 @@
 //! Encodes a temporary copy of a state, without holding its encoding or a second copy in memory.
 
-use super::erased::{AnyMachine, MachineType};
+use super::erased::{AnyMachine, MachineType, Representation};
 use crate::storage::blob::Blob;
-use crate::storage::scratch::{BLOCK, Scratch};
+use crate::storage::scratch::Scratch;
 use std::ops::Deref;
 
 /// Encodes the state that `build` returns, and passes on the value that comes with it. The bytes are those of
 /// [`AnyMachine::encode`].
 ///
 /// Some states decode only from serde's human-readable representation. The state is freed before that is
-/// tested, so such a state is built twice.
+/// tested, so such a state is built twice. `is_verified` sees each encoding, and saves that test if it returns
+/// true.
 pub(super) fn write_state<S: Deref<Target = dyn AnyMachine>, T>(
     machine_type: MachineType,
     scratch: &Scratch,
     build: impl Fn() -> Result<(S, T), String>,
+    mut is_verified: impl FnMut(&Blob, Representation) -> bool,
 ) -> Result<(Blob, T), String> {
     let mut first_error = None;
+    let mut representation = Representation::Compact;
     loop {
         let (state, extra) = build()?;
         let mut writer = scratch.writer();
-        let needs_check = state.write(first_error.is_some(), &mut |bytes| writer.push(bytes))?;
+        let is_format_sensitive = state.write(representation, &mut |bytes| writer.push(bytes))?;
         drop(state);
         let written = writer.finish();
-        let check = || (machine_type.decode)(&written, &|field| !field.is_known).err();
         let read_errors = scratch.read_errors();
+        let needs_check = !is_verified(&written, representation) && is_format_sensitive;
+        let check = || (machine_type.decode)(&written, &|field| !field.is_known).err();
         let Some(error) = needs_check.then(check).flatten() else { return Ok((written, extra)) };
         // All nodes must choose the same representation, so a disk error must not decide it.
         if first_error.is_some() || scratch.read_errors() > read_errors {
             return Err(first_error.unwrap_or(error));
         }
         first_error = Some(error);
+        representation = Representation::HumanReadable;
     }
 }
 
 /// Returns the length of a state's compact encoding.
 pub(super) fn encoded_len(state: &dyn AnyMachine, scratch: &Scratch) -> Result<u64, String> {
     let mut len = 0;
-    let mut unreported = 0;
-    state.write(false, &mut |bytes| {
+    state.write(Representation::Compact, &mut |bytes| {
         len += bytes.len() as u64;
-        unreported += bytes.len();
-        if unreported >= BLOCK {
-            scratch.activity.add(std::mem::take(&mut unreported));
-        }
+        scratch.activity.add(bytes.len());
     })?;
     Ok(len)
 }
@@ -82,7 +83,8 @@ mod tests {
         let rows = Rows { 1: vec![row; 5000], ..Rows::default() };
         let state: &dyn AnyMachine = &rows;
         let machine_type = MachineType::of::<Rows<T>>();
-        let (mut file, ()) = write_state(machine_type, &Scratch::default(), || Ok((state, ()))).unwrap();
+        let (mut file, ()) =
+            write_state(machine_type, &Scratch::default(), || Ok((state, ())), |_, _| false).unwrap();
         let whole = state.encode().unwrap();
         assert!(matches!(file, Blob::File(..)) && file.clone().into_bytes().unwrap() == whole);
         assert_eq!(Digest::of(&file).unwrap(), Digest::of(&whole.into()).unwrap());

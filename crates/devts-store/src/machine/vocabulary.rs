@@ -9,7 +9,7 @@
 //! The previous binary can still run the store then.
 
 use super::erased::MachineType;
-use super::fields::FieldSet;
+use super::field_set::FieldSet;
 use super::filter::Field;
 use crate::storage::record::encode;
 use devts_codec::schema::Layout;

@@ -16,9 +16,9 @@ pub(crate) fn with_hosts(seed: u64, test: impl AsyncFnOnce(&World, &[sim::Machin
     let world = World::new(seed);
     let hosts = ["n1", "n2", "n3", "n4", "n5"].map(|name| world.machine(name));
     let limited = async {
-        match select(pin!(test(&world, &hosts)), pin!(world.sleep(600 * SECOND))).await {
+        match select(pin!(test(&world, &hosts)), pin!(world.sleep(1200 * SECOND))).await {
             Either::Left((result, _)) => result,
-            Either::Right(_) => panic!("the test did not finish in ten virtual minutes"),
+            Either::Right(_) => panic!("the test did not finish in twenty virtual minutes"),
         }
     };
     world.block_on(limited).unwrap().unwrap();

@@ -28,6 +28,7 @@ mod from_seeds;
 mod identity;
 mod kit;
 mod large_commands;
+mod large_state_checks;
 mod large_states;
 mod leader_changes;
 mod leadership;

@@ -2,7 +2,7 @@
 
 use crate::machine::clock::Reading;
 use crate::machine::digest::Digest;
-use crate::machine::fields::FieldSet;
+use crate::machine::field_set::FieldSet;
 use crate::machine::samples::Sample;
 use crate::machine::vocabulary::Established;
 use crate::rules::health::Measurements;

@@ -1,0 +1,139 @@
+//! Performs a compaction. This is slow for a large state, so it runs on a blocking thread.
+
+use super::base::{EncodedState, Profile};
+use super::erased::{MachineType, Representation};
+use super::field_set::FieldSet;
+use super::replay::DecodedMachine;
+use super::round_trip::RoundTrip;
+use super::samples::Sample;
+use super::state_writer::write_state;
+use crate::storage::blob::Blob;
+use crate::storage::encoded::{BaseState, EncodedMachine};
+use crate::storage::scratch::Scratch;
+use crate::triage::Triage;
+
+/// A compaction to perform.
+pub(crate) struct Task {
+    /// The last command to fold into the state. A served state must be the one at this index.
+    pub(crate) index: u64,
+    pub(crate) source: Source,
+    pub(crate) takes_sample: bool,
+}
+
+/// Where a compaction gets the new state from.
+pub(crate) enum Source {
+    /// It replays the commands on the old base.
+    Replay,
+    /// This is the encoding of the running state.
+    Served(EncodedState),
+    /// As `Served`, and a replay checks that the commands reproduce that state.
+    ServedAndReplay(EncodedState),
+}
+
+/// The result of a compaction.
+pub(crate) struct Compacted {
+    pub(super) base: BaseState,
+    pub(super) profile: Profile,
+    pub(super) sample: Option<Sample>,
+    /// False if a replay was compared with the served state, and differs from it.
+    pub(super) is_reproduced: bool,
+}
+
+/// What a compaction needs from the running machine.
+pub(super) struct Compactor {
+    pub(super) machine_type: MachineType,
+    pub(super) scratch: Scratch,
+    pub(super) triage: Triage,
+    /// The profile of the old base, if it is known.
+    pub(super) profile: Option<Profile>,
+}
+
+impl Compactor {
+    /// Folds the commands up to the task's index into a new base.
+    pub(super) fn compact(&self, encoded: &EncodedMachine, task: Task) -> Result<Compacted, String> {
+        let Task { index, source, takes_sample } = task;
+        let is_served = !matches!(source, Source::Replay);
+        let replayed = match source {
+            Source::ServedAndReplay(_) => Some(self.replay(encoded, index, |_, _| false)?.0.digest()?),
+            Source::Replay | Source::Served(_) => None,
+        };
+        let (state, profile) = match source {
+            Source::Replay => self.replay_and_verify(encoded, index)?,
+            Source::Served(state) | Source::ServedAndReplay(state) => {
+                let profile = self.verify_served(encoded, &state.state)?;
+                (state, profile)
+            }
+        };
+        let digest = (takes_sample || replayed.is_some()).then(|| state.digest()).transpose()?;
+        Ok(Compacted {
+            base: state.into_base(&self.scratch, index, &profile)?,
+            profile,
+            sample: digest.filter(|_| takes_sample).map(|digest| Sample { digest, is_served, tag: 0 }),
+            is_reproduced: replayed
+                .zip(digest)
+                .is_none_or(|(replayed, served)| replayed.content == served.content),
+        })
+    }
+
+    fn replay_and_verify(
+        &self,
+        encoded: &EncodedMachine,
+        index: u64,
+    ) -> Result<(EncodedState, Profile), String> {
+        let mut fitting = None;
+        let (state, in_use) = self.replay(encoded, index, |state, representation| {
+            fitting = self.profile.as_ref().filter(|profile| {
+                profile.representation == representation && profile.fits(&self.round_trip(state))
+            });
+            fitting.is_some()
+        })?;
+        let profile = match fitting {
+            Some(profile) => profile.clone(),
+            None => Profile::of(&self.round_trip(&state.state), in_use)?,
+        };
+        Ok((state, profile))
+    }
+
+    fn verify_served(&self, encoded: &EncodedMachine, state: &Blob) -> Result<Profile, String> {
+        let round_trip = self.round_trip(state);
+        match self.profile.as_ref().filter(|profile| profile.fits(&round_trip)) {
+            Some(profile) => Ok(profile.clone()),
+            None => Profile::of(&round_trip, DecodedMachine::read(self.machine_type, encoded.base())?.1),
+        }
+    }
+
+    /// Replays the commands up to `index` on the old base, and encodes the result. Also returns the fields that
+    /// the old base is known to use. See [`write_state`] for `is_verified`.
+    fn replay(
+        &self,
+        encoded: &EncodedMachine,
+        index: u64,
+        is_verified: impl FnMut(&Blob, Representation) -> bool,
+    ) -> Result<(EncodedState, FieldSet), String> {
+        let build = || {
+            let (mut loaded, in_use) = DecodedMachine::read(self.machine_type, encoded.base())?;
+            loaded.replay(&self.scratch, &self.triage.untraced(), encoded, index)?;
+            Ok((loaded.state, (loaded.timers, loaded.time, in_use)))
+        };
+        let (state, (timers, time, in_use)) =
+            write_state(self.machine_type, &self.scratch, build, is_verified)?;
+        Ok((EncodedState { state, timers, time }, in_use))
+    }
+
+    fn round_trip<'a>(&'a self, state: &'a Blob) -> RoundTrip<'a> {
+        RoundTrip::new(self.machine_type, &self.scratch, state)
+    }
+}
+
+/// Returns the warning for a replay up to `index` whose result differs from the running state.
+pub(super) fn not_reproduced(machine_type: MachineType, index: u64) -> String {
+    format!(
+        "replaying the commands up to {index} on the stored state of `{}` does not reproduce the running \
+         state, so a restart would change it. `apply` must be deterministic, and every field that it depends \
+         on must be serialized",
+        machine_type.name
+    )
+}
+
+#[cfg(test)]
+mod tests;
