@@ -30,6 +30,7 @@ mod child;
 mod cluster;
 mod core;
 mod disk;
+mod flags;
 mod framed;
 mod host;
 mod idle;

@@ -6,7 +6,6 @@
 
 mod calls;
 mod cluster;
-mod flags;
 pub(crate) mod member;
 pub(crate) mod overload;
 mod protocol;

@@ -1,11 +1,11 @@
 //! Runs rushes of several sizes, and presents the successful calls against the offered load.
 
-use super::flags::Flags;
 use super::protocol::{Caller, Workload};
 use super::rush::{Figures, Rush};
 use super::{SECOND, seconds_or_never, side_by_side};
 use crate::Result;
 use crate::chart::{self, Panel, Scale, Series};
+use crate::flags::Flags;
 use crate::plot::COLOURS;
 use std::num::{NonZeroU8, NonZeroU32, NonZeroUsize};
 use std::path::{Path, PathBuf};

@@ -1,10 +1,10 @@
 //! Slows down one replica of a store, and measures what its callers and its load balancer notice.
 
 use super::cluster::{Cluster, Member, Route};
-use super::flags::Flags;
 use super::protocol::{Caller, Order, Part, Probe, Workload};
 use super::{SECOND, random_below, seconds_or_never, side_by_side};
 use crate::Result;
+use crate::flags::Flags;
 use crate::others::Others;
 use std::num::NonZeroU32;
 use std::sync::Arc;

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::str::FromStr;
 
-pub(super) struct Flags<'a>(BTreeMap<&'a str, &'a str>);
+pub(crate) struct Flags<'a>(BTreeMap<&'a str, &'a str>);
 
 impl<'a> Flags<'a> {
     /// Accepts the options that `help` lists. For `--help`, prints that text and returns `None`.
-    pub(super) fn parse(arguments: &'a [String], help: &str) -> Result<Option<Flags<'a>>> {
+    pub(crate) fn parse(arguments: &'a [String], help: &str) -> Result<Option<Flags<'a>>> {
         let mut values = BTreeMap::new();
         let mut rest = arguments.iter().map(String::as_str);
         while let Some(flag) = rest.next() {
@@ -25,12 +25,12 @@ impl<'a> Flags<'a> {
         Ok(Some(Flags(values)))
     }
 
-    pub(super) fn get<T: FromStr<Err: Display>>(&self, flag: &str) -> Result<Option<T>> {
+    pub(crate) fn get<T: FromStr<Err: Display>>(&self, flag: &str) -> Result<Option<T>> {
         self.0.get(flag).map(|text| parse_value(flag, text)).transpose()
     }
 
     /// Returns the comma-separated values of an option.
-    pub(super) fn list<T: FromStr<Err: Display>>(&self, flag: &str, default: &str) -> Result<Vec<T>> {
+    pub(crate) fn list<T: FromStr<Err: Display>>(&self, flag: &str, default: &str) -> Result<Vec<T>> {
         self.0.get(flag).unwrap_or(&default).split(',').map(|text| parse_value(flag, text)).collect()
     }
 }
