@@ -11,6 +11,8 @@
 //! cargo run --release -p devts-bench -- state DIR # 1 GiB `Store` state: checkpoints and disk loss
 //! cargo run --release -p devts-bench -- queue DIR # jobs through a queue of three processes
 //!
+//! cargo run --release -p devts-bench -- compaction DIR # a `Machine` of 50 and 500 MB at full load
+//!
 //! cargo run -p devts-bench -- overload   # successful calls against the offered load
 //! cargo run -p devts-bench -- slow-nodes # a store with one slow replica
 //!
@@ -28,6 +30,7 @@ mod channels;
 mod chart;
 mod child;
 mod cluster;
+mod compaction;
 mod core;
 mod disk;
 mod flags;
@@ -75,6 +78,8 @@ fn main() -> ExitCode {
         Some((first, rest)) if first == store::member::SUBCOMMAND => store::member::run(rest),
         Some((first, rest)) if first == state::SUBCOMMAND => state::run(rest),
         Some((first, rest)) if first == trio::SUBCOMMAND => trio::run(rest),
+        Some((first, rest)) if first == compaction::SUBCOMMAND => compaction::run(rest),
+        Some((first, rest)) if first == compaction::member::SUBCOMMAND => compaction::member::run(rest),
         Some((first, rest)) if first == queue::SUBCOMMAND => queue::run(rest),
         Some((first, rest)) if first == queue::MEMBER_SUBCOMMAND => queue::run_member(rest),
         Some((first, rest)) if first == stress::overload::SUBCOMMAND => stress::overload::run(rest),

@@ -3,7 +3,11 @@
 use crate::ALLOCATOR;
 use serde::{Deserialize, Serialize};
 use std::ops::AddAssign;
+use std::path::Path;
 use std::time::Duration;
+
+/// The number of clock ticks per second, which is the unit of CPU time in `/proc`.
+pub(crate) const TICKS: f64 = 100.0;
 
 /// Whether the counting allocator is installed. All allocation counts are zero otherwise.
 pub(crate) const COUNTS_ALLOCATIONS: bool = cfg!(feature = "allocations");
@@ -56,6 +60,28 @@ pub(crate) fn cpu() -> Duration {
 #[cfg(not(unix))]
 pub(crate) fn cpu() -> Duration {
     Duration::ZERO
+}
+
+/// The name and the CPU time of a process or a thread.
+pub(crate) struct Stat {
+    pub(crate) name: String,
+    /// The time in user mode and in the kernel. That of a process includes its threads that have exited.
+    pub(crate) ticks: u64,
+}
+
+impl Stat {
+    pub(crate) fn of_process(process: u32) -> Option<Stat> {
+        Stat::read(format!("/proc/{process}").as_ref())
+    }
+
+    /// Reads the file `stat` in the directory that `/proc` has for a process or a thread.
+    pub(crate) fn read(directory: &Path) -> Option<Stat> {
+        let stat = std::fs::read_to_string(directory.join("stat")).ok()?;
+        // The second field is the name, which can contain spaces and parentheses.
+        let (name, fields) = stat.split_once('(')?.1.rsplit_once(')')?;
+        let mut fields = fields.split_whitespace().skip(11).map(|word| word.parse::<u64>().ok());
+        Some(Stat { name: name.into(), ticks: fields.next()?? + fields.next()?? })
+    }
 }
 
 /// Returns the total and the anonymous resident memory of this process, in bytes.

@@ -28,6 +28,7 @@ devts-bench disk DIRECTORY: measures a persistent Kv, along with the disk's raw 
 devts-bench store DIRECTORY [ROUNDS] [commits|reads|waits|waiters]: measures a three-node Store against its limits
 devts-bench queue DIRECTORY [JOBS]: measures a job queue of three processes (default: 30000 jobs per round)
 devts-bench state DIRECTORY [MIB [ROW_BYTES]]: measures a large Store (default: 1024 MiB in rows of 1024 bytes) during checkpoints and disk loss
+devts-bench compaction DIRECTORY [OPTION..]: measures a Machine with a large map of structs at full load, and has its own --help
 
 These need no release build, and each has its own --help:
 devts-bench overload: offers three processes more calls than they can serve

@@ -1,11 +1,9 @@
 //! Measures the CPU load of unrelated processes, which would distort the results. The load is read from
 //! `/proc`, and is assumed to be zero if that is unavailable.
 
+use crate::meter::{Stat, TICKS};
 use std::thread;
 use std::time::{Duration, Instant};
-
-/// The number of clock ticks per second, which is the unit of CPU time in `/proc`.
-const TICKS: f64 = 100.0;
 
 /// The maximum background load, in cores, at which the machine counts as idle.
 pub(crate) const QUIET: f64 = 0.1;
@@ -57,11 +55,7 @@ fn busy() -> Option<u64> {
 /// Returns the ticks used by one process. The kernel rounds user and system time down, so one tick is added
 /// to keep the rounding errors of many processes from looking like background load.
 fn used(process: u32) -> Option<u64> {
-    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    // The second field is the name, which can contain spaces.
-    let (_, fields) = stat.rsplit_once(')')?;
-    let mut fields = fields.split_whitespace().skip(11).map(|word| word.parse::<u64>().ok());
-    Some(fields.next()?? + fields.next()?? + 1)
+    Some(Stat::of_process(process)?.ticks + 1)
 }
 
 #[cfg(all(test, target_os = "linux"))]

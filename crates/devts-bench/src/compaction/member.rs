@@ -1,0 +1,98 @@
+//! One of the three processes. It responds to each [`Order`] on stdin with one line.
+
+use super::cluster::{MEMBERS, TIMEOUT};
+use super::protocol::{Encoding, MapKind, Order, Progress, Setup};
+use super::records::{Command, Map, REPLAYS, Record, Records};
+use super::writers::Writers;
+use crate::Result;
+use crate::host::Host;
+use crate::lines::{decode, encode};
+use devts::toolkit::to_cbor_unchecked;
+use devts_nodes::store::{Store, StoreHandle};
+use devts_rt::Runtime;
+use futures_util::future::try_join_all;
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+use tokio::task::spawn_blocking;
+
+/// The subcommand that starts a member.
+pub(crate) const SUBCOMMAND: &str = "compaction-member";
+
+/// The number of records in one command that fills the state.
+const BATCH: u64 = 250;
+const READ_RETRY_DELAY: Duration = Duration::from_millis(10);
+
+/// Runs `compaction-member SETUP`, until stdin is closed.
+pub(crate) fn run(arguments: &[String]) -> Result {
+    let setup: Setup = decode(arguments.first().ok_or("a member needs its setup")?)?;
+    Host::TokioMulti.run(async move |runtime| match setup.map {
+        MapKind::BTree => serve::<BTreeMap<String, Record>>(setup, runtime).await,
+        MapKind::Hash => serve::<HashMap<String, Record>>(setup, runtime).await,
+    })
+}
+
+async fn serve<M: Map>(setup: Setup, runtime: Arc<dyn Runtime>) -> Result {
+    let store = Store::open(&setup.directory)?.machine::<Records<M>>();
+    let node = devts::join(setup.seed_addresses, store).expect(MEMBERS).bind(&*setup.address);
+    let store = StoreHandle::from(node.timeout(TIMEOUT).runtime(runtime).await?);
+    let mut member = Member { store, writers: Writers::default() };
+    while let Some(line) = spawn_blocking(|| std::io::stdin().lines().next()).await? {
+        let response = member.execute(decode(&line?)?).await?;
+        println!("{response}");
+    }
+    Ok(())
+}
+
+struct Member<M: Map> {
+    store: StoreHandle<Records<M>>,
+    writers: Writers,
+}
+
+impl<M: Map> Member<M> {
+    /// Returns the encoded response.
+    async fn execute(&mut self, order: Order) -> Result<String> {
+        Ok(match order {
+            Order::Insert(numbers) => encode(&self.insert(numbers).await?),
+            Order::StartWriters { random_seeds, records } => {
+                for random_seed in random_seeds {
+                    self.writers.start(self.store.clone(), random_seed, records);
+                }
+                encode(&())
+            }
+            Order::StopWriters => encode(&self.writers.stop().await?),
+            Order::TakeProgress => {
+                encode(&Progress { compactions: REPLAYS.swap(0, Relaxed), ..self.writers.take_progress()? })
+            }
+            Order::CountRecords => encode(&self.count_records().await?),
+            Order::Encode => encode(&self.store.read_local(time_encoding).await??),
+        })
+    }
+
+    async fn insert(&self, numbers: Range<u64>) -> Result {
+        let end = numbers.end;
+        let insert_batch = |first: u64| {
+            self.writers.write(&self.store, move || Command::insert(first..end.min(first + BATCH)))
+        };
+        try_join_all(numbers.step_by(BATCH as usize).map(insert_batch)).await.map(drop)
+    }
+
+    /// Retries, because a restarted member may need longer to catch up than a read waits.
+    async fn count_records(&self) -> Result<u64> {
+        let started = Instant::now();
+        loop {
+            match self.store.read(|state| state.records.count() as u64).await {
+                Err(_) if started.elapsed() < TIMEOUT / 2 => tokio::time::sleep(READ_RETRY_DELAY).await,
+                outcome => return Ok(outcome?),
+            }
+        }
+    }
+}
+
+fn time_encoding<M: Map>(state: &Records<M>) -> Result<Encoding> {
+    let started = Instant::now();
+    let encoded = to_cbor_unchecked(state)?;
+    Ok(Encoding { bytes: encoded.len() as u64, duration: started.elapsed() })
+}
