@@ -1,5 +1,6 @@
-//! Counts the CPU instructions per event, per request, per `Kv` operation and per call of a `Store`, and the
-//! allocations per command. Fails if a count exceeds its reference or its baseline in `kept.md`.
+//! Counts the CPU instructions per event, per request, per `Kv` operation, per call of a `Store` and per
+//! record of a compaction, and the allocations per command. Fails if a count exceeds its reference or its
+//! baseline in `kept.md`.
 //!
 //! The nodes run a deterministic workload in the simulator. valgrind counts for N and for 2N operations,
 //! so that the difference excludes setup costs. The counts include the simulated network.
@@ -15,6 +16,7 @@
 
 #![allow(clippy::print_stdout, reason = "this program reports its results on stdout")]
 
+mod compaction;
 mod kept;
 mod kv;
 mod store;
@@ -33,7 +35,7 @@ use valgrind::{Measurement, Unit};
 const KEPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/kept.md");
 
 /// The name of each workload and its number of operations per run.
-const LOADS: [(&str, u64); 12] = [
+const LOADS: [(&str, u64); 13] = [
     ("emit of 16 bytes, without another node", 20_000),
     ("event of 16 bytes to one node", 20_000),
     ("event of 4 KiB to one node", 2_000),
@@ -46,6 +48,7 @@ const LOADS: [(&str, u64); 12] = [
     ("read on three nodes", 500),
     ("read on three nodes, 1024 at a time", 20 * 1024),
     ("local read", 20_000),
+    ("record of 250 bytes in a compaction", compaction::RECORDS),
 ];
 
 /// The counts of allocations, each with the index of its workload of commands in [`LOADS`].
@@ -123,6 +126,7 @@ fn play(load: usize, count: u64) -> Result {
             9 => return store::read(&world, 1, count).await,
             10 => return store::read(&world, 1024, count).await,
             11 => return store::read_local(&world, count).await,
+            12 => return compaction::compact(&world, count).await,
             _ => {}
         }
         let (done, ended) = async_channel::bounded(1);
