@@ -3,7 +3,7 @@
 use super::detector::damping::PROBE_INTERVAL;
 use super::env::Env;
 use super::env::link::{DialPurpose, Link, Phase};
-use super::env::peer::Peer;
+use super::env::peer::{Backoff, Peer};
 use super::{DialFailure, Engine, Stage, Target};
 use crate::id::NodeId;
 use crate::member::rings::OBSERVERS;
@@ -70,6 +70,7 @@ impl Engine {
         let longest = self.env.config.redial_after;
         let jitter = self.env.rng.below(512);
         let Some(peer) = self.env.peers.get_mut(&node) else { return };
+        peer.is_first_redial = !brief;
         if brief {
             peer.redial.back_off(now, longest, jitter);
         } else {
@@ -86,8 +87,25 @@ impl Engine {
         }
         if let Some(peer) = self.env.peers.get_mut(&node) {
             peer.direct_link.refused();
+            peer.is_first_redial = false;
             self.detector.on_refused_dial(&self.env, node);
             self.evaluate_members();
+        }
+    }
+
+    /// Repeats the first redial after the loss of a link without a backoff, if it has failed before the
+    /// member has responded.
+    ///
+    /// Linux closes the connections of a killed process before its listener. A redial in between is accepted,
+    /// and is reset when the listener closes, however late that is. The reset does not prove that the process
+    /// is gone, but the next dial is certain to be refused. Each long-lived link allows one repetition, so a
+    /// peer or proxy that resets every connection is still dialled with backoff.
+    pub(super) fn repeat_first_redial(&mut self, link: &Link) {
+        let Some(DialPurpose::Member(node)) = link.purpose else { return };
+        let Some(peer) = self.env.peers.get_mut(&node) else { return };
+        if !link.relayed && link.peer().is_none() && core::mem::take(&mut peer.is_first_redial) {
+            peer.redial = Backoff::at(self.env.now, self.env.config.redial.0);
+            self.dial_members();
         }
     }
 

@@ -59,6 +59,9 @@ impl Engine {
         self.set_now(now);
         let Some(failed) = self.env.links.remove(&link) else { return };
         self.dial_failed(&failed, why);
+        if why != DialFailure::Refused {
+            self.repeat_first_redial(&failed);
+        }
         self.settle();
     }
 
@@ -135,6 +138,9 @@ impl Engine {
                 self.join.record_seed_result(seed, SeedStatus::Undecided);
             }
             self.dial_failed(&link, DialFailure::Unreachable);
+        }
+        if lost {
+            self.repeat_first_redial(&link);
         }
         let Some(life) = link.peer() else { return };
         let Some(peer) = self.env.peers.get_mut(&life.node).filter(|peer| peer.life == life) else { return };

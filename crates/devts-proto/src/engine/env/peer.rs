@@ -32,6 +32,8 @@ pub(crate) struct Peer {
     /// refuses to admit the other.
     pub(crate) tunnel_until: Instant,
     pub(crate) redial: Backoff,
+    /// Whether the next failed dial is the first since a long-lived link was lost.
+    pub(crate) is_first_redial: bool,
     /// The last of this node's events that the peer has acknowledged.
     pub(crate) acked: u64,
     /// The last of this node's events that had been sent when the previous link closed.
@@ -96,6 +98,7 @@ impl Peer {
             is_stopping: false,
             tunnel_until: Instant::ZERO,
             redial,
+            is_first_redial: false,
             acked,
             sent_upto: 0,
             resent: 0,
@@ -115,6 +118,7 @@ impl Peer {
         if !relayed {
             self.direct_link.linked(now);
             self.redial.delay = shortest;
+            self.is_first_redial = false;
         }
     }
 

@@ -33,6 +33,10 @@ pub struct World {
     pub rejected: BTreeSet<(usize, usize)>,
     /// Hosts behind a firewall. They can dial out, but dials to them time out.
     pub firewalled: Vec<usize>,
+    /// Hosts behind a proxy, which accepts each connection and resets it if the host is dead.
+    pub proxied: Vec<usize>,
+    /// Killed hosts whose port stays open, each with the time at which it closes.
+    lingering_ports: BTreeMap<usize, Instant>,
     /// Directed paths that drop large packets. A stream on such a path stalls at its first large write.
     pub mtu_black_holes: BTreeSet<(usize, usize)>,
     /// The names in each host's certificate, keyed by host index.
@@ -84,6 +88,8 @@ impl World {
             blocked: BTreeSet::new(),
             rejected: BTreeSet::new(),
             firewalled: Vec::new(),
+            proxied: Vec::new(),
+            lingering_ports: BTreeMap::new(),
             mtu_black_holes: BTreeSet::new(),
             certificates: BTreeMap::new(),
             config,
@@ -151,6 +157,13 @@ impl World {
                 stream.closed.get_or_insert(now);
             }
         }
+    }
+
+    /// Like [`World::kill`], but the port closes only after `delay`. Until then the OS accepts connections,
+    /// and it resets them when the port closes.
+    pub fn kill_and_close_port_after(&mut self, host: usize, delay: Duration) {
+        self.kill(host);
+        self.lingering_ports.insert(host, self.now + delay);
     }
 
     /// Simulates a power loss: the host stops without closing its connections.

@@ -121,6 +121,14 @@ impl World {
         }
     }
 
+    /// If a connection to this host would be accepted although the host is dead, returns when it is reset.
+    fn reset_time(&self, host: usize) -> Option<Instant> {
+        if self.proxied.contains(&host) && !self.hosts[host].alive {
+            return Some(self.now + self.latency);
+        }
+        self.lingering_ports.get(&host).copied().filter(|closes_at| self.now < *closes_at)
+    }
+
     fn connect(&mut self, end: End, to: SocketAddr) {
         let now = self.now;
         let target = self.hosts.iter().position(|host| host.address == to);
@@ -128,6 +136,12 @@ impl World {
             self.is_firewalled(to) || target.is_some_and(|target| self.is_blocked(end.host, target));
         if !self.hosts[end.host].alive {
             return;
+        }
+        if let Some((host, reset_at)) = target.and_then(|host| Some((host, self.reset_time(host)?))) {
+            let from = End { host, link: LinkId(u64::MAX) };
+            self.streams.push(Stream { from, to: end, bytes: Vec::new(), closed: Some(reset_at) });
+            self.hosts[end.host].engine.handle_link_up(now, end.link);
+            return self.drive(end.host);
         }
         let is_open = |target: &usize| self.hosts[*target].alive && !self.is_rejected(end.host, *target);
         match target.filter(|target| is_open(target) && !blocked) {

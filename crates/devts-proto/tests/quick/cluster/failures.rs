@@ -1,9 +1,10 @@
 //! Tests failure detection: how views change after crashes, timeouts, partitions and restarts, and how
 //! quickly.
 
+use crate::local_node::LocalNode;
 use crate::world::{World, address, cluster, id};
 use devts_proto::Config;
-use devts_proto::engine::ChangeKind;
+use devts_proto::engine::{ChangeKind, DialFailure, Output};
 use devts_proto::member::rings::Rings;
 use std::time::Duration;
 
@@ -20,6 +21,75 @@ fn a_killed_node_is_removed_from_all_views_at_once() {
     );
     for host in (0..9).filter(|host| *host != 4) {
         assert_eq!(world.hosts[host].seen.changes.last(), Some(&(ChangeKind::Failed, id(5))));
+    }
+}
+
+/// Linux closes the connections of a killed process before its listener, and may delete large temporary files
+/// in between.
+#[test]
+fn killed_node_is_removed_as_soon_as_its_port_closes() {
+    for delay in [3, 20, 100, 400, 900].map(Duration::from_millis) {
+        let mut world = cluster(3);
+        world.run(SECOND);
+        world.kill_and_close_port_after(2, delay);
+        assert!(world.run_until(delay + Duration::from_millis(5), World::views_agree), "{delay:?}");
+    }
+}
+
+/// The reset can arrive before the OS has reported the connection as established.
+#[test]
+fn first_redial_is_repeated_at_once_if_it_fails_without_a_refusal() {
+    let mut local = LocalNode::new();
+    let link = local.connect(2);
+    local.advance(SECOND * 3 / 4);
+    local.outputs.clear();
+    local.engine.handle_link_down(local.now, link);
+    let dials = [(); 3].map(|()| fail_dials(&mut local));
+    assert_eq!(dials, [1, 1, 0]);
+}
+
+/// Fails the pending dials without a refusal, and returns their number.
+fn fail_dials(local: &mut LocalNode) -> usize {
+    local.drain();
+    let mut dials = 0;
+    for output in std::mem::take(&mut local.outputs) {
+        if let Output::Dial { link, .. } = output {
+            local.engine.handle_dial_failed(local.now, link, DialFailure::Unreachable);
+            dials += 1;
+        }
+    }
+    dials
+}
+
+#[test]
+fn proxy_that_resets_every_connection_is_redialled_with_backoff() {
+    let mut world = cluster(3);
+    world.run(SECOND);
+    world.proxied.push(2);
+    world.dialled.clear();
+    world.kill(2);
+    let mut dials_after = |duration| {
+        world.run(duration);
+        [0, 1].map(|host| world.dialled[&(host, address(2))])
+    };
+    assert_eq!(dials_after(SECOND / 10), [2, 2]);
+    assert_eq!(dials_after(SECOND * 4 / 10), [3, 3]);
+    let dials = dials_after(60 * SECOND);
+    assert!(dials.iter().all(|dials| *dials <= 16), "{dials:?}");
+    assert!(world.views_agree());
+}
+
+/// Each link completes its handshake, and each redial in between is reset.
+#[test]
+fn short_lived_links_earn_no_immediate_redial() {
+    let mut local = LocalNode::new();
+    for _ in 0..3 {
+        let link = local.connect(2);
+        local.outputs.clear();
+        local.engine.handle_link_down(local.now, link);
+        assert_eq!(fail_dials(&mut local), 0);
+        local.advance(SECOND / 3);
+        assert_eq!([(); 2].map(|()| fail_dials(&mut local)), [1, 0]);
     }
 }
 
