@@ -58,14 +58,18 @@ impl Member {
         self.timer.set(cx.now() + timeout);
     }
 
-    /// Brings the next election forward if the node that has left or failed was the leader.
-    pub(super) fn on_peer_gone(&mut self, node: NodeId, common: &Common, cx: &Cx) {
+    /// Brings the next election forward if the node that has left or failed was the leader, and returns
+    /// whether it was.
+    pub(super) fn on_peer_gone(&mut self, node: NodeId, common: &Common, cx: &Cx) -> bool {
         self.last_forwarded.remove(&node);
         // The view changes before this notification, so a tick may already have forgotten the node's `Hello`.
-        if self.replica.leader().and_then(|leader| self.known.members.last_node(leader)) == Some(node) {
+        let was_leader =
+            self.replica.leader().and_then(|leader| self.known.members.last_node(leader)) == Some(node);
+        if was_leader {
             self.leader_contact = None; // the next process with that disk does not lead
             self.campaign_without(node, Duration::ZERO, common, cx);
         }
+        was_leader
     }
 
     /// Brings the next election forward if the leader has handed its vote over. It steps down as soon as that

@@ -15,7 +15,7 @@ use devts::NodeId;
 use devts::membership::PeerEvent;
 
 impl Server {
-    pub(crate) fn on_peer(&mut self, event: PeerEvent, cx: &Cx) {
+    pub(crate) fn on_peer(&mut self, event: PeerEvent, cx: &mut Cx) {
         let known = self.phase.known_mut();
         match event {
             PeerEvent::Joined(peer) => known.members.forget(peer.id),
@@ -33,11 +33,14 @@ impl Server {
         }
     }
 
-    fn on_peer_gone(&mut self, node: NodeId, cx: &Cx) {
-        if let Some(member) = self.phase.member_mut() {
-            member.on_peer_gone(node, &self.common, cx);
-        }
+    fn on_peer_gone(&mut self, node: NodeId, cx: &mut Cx) {
+        let was_leader =
+            self.phase.member_mut().is_some_and(|member| member.on_peer_gone(node, &self.common, cx));
         self.phase.known_mut().members.forget(node);
+        // The first voter does not wait for the next tick. Its pre-vote must not count the node as present.
+        if was_leader && let Some(member) = self.phase.member_mut() {
+            member.check_timer(&self.common, cx);
+        }
         self.publish_leader(cx);
     }
 

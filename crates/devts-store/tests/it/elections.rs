@@ -5,6 +5,7 @@ use crate::leader_changes::leader;
 use crate::mixed_versions::{Order, Stock};
 use crate::placement::{own_status, start_with};
 use devts::Result;
+use devts::rt::Runtime;
 use devts::sim::{self, Fault, World};
 use devts_store::StoreHandle;
 use futures_util::future::{Either, join, join_all, select, try_join};
@@ -13,6 +14,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
+/// The round trips and fsyncs from the death of a leader to the next write. It leaves no time to wait for a
+/// redial backoff, for a tick or for the second voter.
+const FAILOVER: Duration = Duration::from_millis(60);
 
 /// Starts a store with one voter and a spare, whose link is slow enough to interrupt any step of a handover.
 async fn start_pair(world: &World, hosts: &[sim::Machine]) -> Result<[StoreHandle<Stock>; 2]> {
@@ -163,7 +167,29 @@ fn leader_that_is_killed_just_before_a_tick_is_replaced_as_quickly() {
     assert_first_voter_replaces_a_killed_leader(8..150);
 }
 
-/// The second voter would campaign only after 200 ms.
+/// Linux closes the connections of a killed process before its listener, so the first redial is accepted and
+/// then reset.
+#[test]
+fn leader_whose_port_closes_after_its_connections_is_replaced_as_quickly() {
+    for seed in 0..4 {
+        with_hosts(seed, async |world, hosts| {
+            let stores = start_all::<Stock>(&hosts[..3]).await?;
+            let first = leader(&stores).await?;
+            world.sleep(SECOND + seed as u32 * 27 * MILLISECOND).await;
+            world.apply(&Fault::kill(hosts[first].id()))?;
+            let port = hosts[first].start().transport().listen((hosts[first].ip(), 4000).into()).await?;
+            let redials = [port.accept().await?, port.accept().await?];
+            world.sleep(20 * MILLISECOND).await;
+            drop((port, redials));
+            let closed_at = world.now();
+            stores[(first + 1) % 3].apply(Order::Tea(1)).await?;
+            let took = world.now() - closed_at;
+            assert!(took < FAILOVER, "{took:?} with random seed {seed}");
+            Ok(())
+        });
+    }
+}
+
 fn assert_first_voter_replaces_a_killed_leader(seeds: Range<u64>) {
     for seed in seeds {
         with_hosts(seed, async |world, hosts| {
@@ -174,7 +200,7 @@ fn assert_first_voter_replaces_a_killed_leader(seeds: Range<u64>) {
             world.apply(&Fault::kill(hosts[first].id()))?;
             stores[(first + 1) % 3].apply(Order::Tea(1)).await?;
             let took = world.now() - killed_at;
-            assert!(took < 150 * MILLISECOND, "{took:?} with random seed {seed}");
+            assert!(took < FAILOVER, "{took:?} with random seed {seed}");
             Ok(())
         });
     }
