@@ -31,6 +31,7 @@ use devts_proto::engine::{Engine, Me};
 use devts_rt::{Listener, Runtime, Transport};
 use futures_util::future::AbortHandle;
 use log::Level;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -95,12 +96,7 @@ pub(super) fn launch(
     }
     declare_needs(&mut engine, core.clone(), stored.as_ref());
     core.add_own_types(own_types);
-    if options.port.as_ref().is_none_or(|port| port.endpoint().is_none()) {
-        core.log_line(Level::Info, "devts", format_args!("cluster port {address}"));
-    }
-    if !options.has_logged_health_mode {
-        warn_if_health_is_only_reported(&core);
-    }
+    log_start(&core, address, options.port.as_deref(), options.has_logged_health_mode);
     let hosted = host(core.clone(), seed ^ 1);
     let dispatch = Dispatch::new(core.clone(), hosted, (entries, state_hooks), stored);
     journal.into_iter().for_each(|journal| spawn_journal(&core, journal));
@@ -193,6 +189,16 @@ fn declare_handled(core: &Core, entries: &[Entry]) -> Vec<TypeEntry> {
         declared.types.end_handled();
     }
     declared.types.fresh().to_vec()
+}
+
+/// Logs the lines that a process needs only once, unless an earlier node of the process has logged them.
+fn log_start(core: &Core, address: SocketAddr, port: Option<&Port>, has_logged_health_mode: bool) {
+    if port.is_none_or(|port| port.endpoint().is_none()) {
+        core.log_line(Level::Info, "devts", format_args!("cluster port {address}"));
+    }
+    if !has_logged_health_mode {
+        warn_if_health_is_only_reported(core);
+    }
 }
 
 /// The setting is a remedy for a false alarm, and is easily forgotten afterwards.
