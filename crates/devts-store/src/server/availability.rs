@@ -36,16 +36,6 @@ pub(super) fn join_problems(problems: impl IntoIterator<Item = Option<String>>) 
     problems.into_iter().flatten().reduce(|first, second| format!("{first}. Also, {second}"))
 }
 
-/// Returns the value of `devts_store_health`, which has the same scale as `devts_health`.
-fn health_level(state: State) -> u64 {
-    match state {
-        State::Well => 0,
-        State::Slow => 1,
-        State::Behind => 2,
-        State::Failed => 3,
-    }
-}
-
 impl Member {
     pub(super) fn availability(&self, common: &Common, cx: &Cx) -> Availability {
         let voters = self.replica.voters().voters;
@@ -200,7 +190,7 @@ impl Server {
         let text = "1 if this replica is slow, is behind or has failed";
         cx.set_gauge("devts_store_slow", text, (health != State::Well).into());
         let text = "state of this replica: 0 if well, 1 if slow, 2 if behind, 3 if failed";
-        cx.set_gauge("devts_store_health", text, health_level(health));
+        cx.set_gauge("devts_store_health", text, health.level().into());
         if cx.zone().is_some() {
             let survives = availability.as_ref().and_then(|availability| availability.survives_zone_loss);
             let text = "1 if the store keeps its quorum after the loss of any one zone";

@@ -8,7 +8,6 @@ use crate::diagnostics::stats::histogram::Histogram;
 use crate::diagnostics::stats::{
     CustomCounter, Gauge, LabeledGauge, NodeCounters, PeerStats, Queue, Stats, Unit, Way,
 };
-use crate::health::State;
 use crate::members::views::View;
 use crate::node_core::Core;
 use crate::sync::lock;
@@ -151,15 +150,6 @@ fn held(queue: &Queue, unit: Unit) -> Option<f64> {
     (queue.unit == unit).then_some(queue.held as f64)
 }
 
-fn health_level(state: State) -> f64 {
-    match state {
-        State::Well => 0.0,
-        State::Slow => 1.0,
-        State::Behind => 2.0,
-        State::Failed => 3.0,
-    }
-}
-
 /// Counts the members that match a predicate.
 fn members(stats: &Stats, is_true: fn(&PeerStats) -> bool) -> u64 {
     stats.peers.iter().filter(|peer| peer.is_member && is_true(peer)).count() as u64
@@ -193,7 +183,7 @@ impl Driver {
                 describe();
             }
             self.metrics.publish(&self.core, &figures);
-            self.metrics.set((HEALTH.0, None), health_level(self.diagnosis()));
+            self.metrics.set((HEALTH.0, None), self.diagnosis().level().into());
         }
     }
 

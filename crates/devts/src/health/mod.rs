@@ -56,6 +56,18 @@ pub enum State {
     Failed,
 }
 
+impl State {
+    /// Returns the value of the gauges `devts_health` and `devts_store_health`.
+    pub fn level(self) -> u8 {
+        match self {
+            State::Well => 0,
+            State::Slow => 1,
+            State::Behind => 2,
+            State::Failed => 3,
+        }
+    }
+}
+
 /// What a node knows about itself and its peers at one moment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Symptoms {
