@@ -3,6 +3,8 @@
 use crate::disk_machine::{Instance, directory, leader, power_cycle, set_sync_time};
 use crate::hosts::{SECOND, with_hosts};
 use crate::logs;
+use crate::overload::cpu::{Cpu, compute};
+use devts::rt::Runtime;
 use devts::sim::{Fault, Shared, SimCluster, World};
 use devts::{Error, Node, Process, Result};
 use devts_nodes::Services;
@@ -188,31 +190,29 @@ fn loading_is_timed_from_the_release_of_the_lock() {
     });
 }
 
-/// It uses real threads, because the simulator runs no watchdog while a turn blocks.
 #[test]
-#[ignore = "slow"]
-fn slow_command_is_logged_as_the_apply_of_the_machine() -> Result {
+fn slow_command_is_logged_as_the_apply_of_the_machine() {
     #[derive(Default, Serialize, Deserialize)]
-    struct Sleeper;
+    struct Sluggish;
 
-    impl Machine for Sleeper {
-        const NAME: &'static str = "sleeper";
+    impl Machine for Sluggish {
+        const NAME: &'static str = "sluggish";
         type Command = ();
         type Reply = ();
 
-        #[expect(clippy::disallowed_methods, reason = "the thread has to be busy in real time")]
         fn apply(&mut self, (): (), _at: &mut At) {
-            std::thread::sleep(3 * SECOND);
+            compute(3 * SECOND);
         }
     }
 
-    logs::capture();
-    devts::block_on(async {
-        let process = Process::temporary()?;
-        let store = Store::on(process.disk("store")?).machine::<Sleeper>();
-        StoreHandle::from(process.join(store).await?).within(60 * SECOND).apply(()).await?;
-        process.stop().await
-    })?;
-    assert!(logs::contain("slow turn: `Machine::apply`"));
-    Ok(())
+    with_hosts(1, async |_, hosts| {
+        logs::capture();
+        let cpu = Cpu::of(&hosts[0]);
+        let store = Store::on(cpu.disk("store".as_ref())?).machine::<Sluggish>();
+        let node = devts::join((), store).expect(1).runtime(cpu).await?;
+        StoreHandle::from(node).within(60 * SECOND).apply(()).await?;
+        let lines = logs::lines("slow turn");
+        assert!(matches!(&lines[..], [line] if line.contains("slow turn: `Machine::apply`")), "{lines:?}");
+        Ok(())
+    });
 }
