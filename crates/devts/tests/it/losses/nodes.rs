@@ -78,23 +78,8 @@ impl Probe {
         }
     }
 
-    fn snapshot(&self) -> Events {
-        self.seen.lock().unwrap().effects.clone()
-    }
-
-    fn restore(&self, effects: Events) {
-        self.seen.lock().unwrap().effects = effects;
-    }
-
     fn gap(&self, gap: Gap) {
         self.seen.lock().unwrap().gaps.push(gap);
-    }
-
-    fn joined<N: Node>(&self, cx: &mut Context<N>) -> devts::Result {
-        if self.is_event_sourced {
-            cx.set_event_sourced();
-        }
-        Ok(())
     }
 }
 
@@ -123,67 +108,53 @@ impl Node for StoredShop {
     }
 }
 
-struct Ledger(Probe);
+/// Defines a node whose state is the set of orders and of its own events that it has handled.
+macro_rules! node_with_state {
+    ($node:ident, $kind:tt, $own_event:ident, { $($other_hooks:tt)* }) => {
+        struct $node(Probe);
 
-#[devts::node("ledger")]
-impl Node for Ledger {
-    #[on]
-    fn ordered(&mut self, Ordered(event): Ordered) {
-        self.0.apply(event);
-    }
-    #[on]
-    fn booked(&mut self, Booked(event): Booked) {
-        self.0.apply(event);
-    }
-    #[snapshot]
-    fn snapshot(&self) -> Events {
-        self.0.snapshot()
-    }
-    #[restore]
-    fn restore(&mut self, effects: Events) {
-        self.0.restore(effects);
-    }
+        #[devts::node($kind)]
+        impl Node for $node {
+            #[on]
+            fn ordered(&mut self, Ordered(event): Ordered) {
+                self.0.apply(event);
+            }
+            #[on]
+            fn own_event(&mut self, $own_event(event): $own_event) {
+                self.0.apply(event);
+            }
+            #[snapshot]
+            fn snapshot(&self) -> Events {
+                self.0.seen.lock().unwrap().effects.clone()
+            }
+            #[restore]
+            fn restore(&mut self, effects: Events) {
+                self.0.seen.lock().unwrap().effects = effects;
+            }
+            async fn joined(&mut self, cx: &mut Context<Self>) -> devts::Result {
+                if self.0.is_event_sourced {
+                    cx.set_event_sourced();
+                }
+                Ok(())
+            }
+            async fn gap(&mut self, gap: Gap, _: &mut Context<Self>) {
+                self.0.gap(gap);
+            }
+            $($other_hooks)*
+        }
+    };
+}
+
+node_with_state!(Ledger, "ledger", Booked, {
     #[merge]
     fn merge(&mut self, effects: Events) {
         let mut seen = self.0.seen.lock().unwrap();
         seen.effects.extend(effects);
         seen.merged_snapshots += 1;
     }
-    async fn joined(&mut self, cx: &mut Context<Self>) -> devts::Result {
-        self.0.joined(cx)
-    }
-    async fn gap(&mut self, gap: Gap, _: &mut Context<Self>) {
-        self.0.gap(gap);
-    }
-}
+});
 
-struct Mailer(Probe);
-
-#[devts::node("mailer")]
-impl Node for Mailer {
-    #[on]
-    fn ordered(&mut self, Ordered(event): Ordered) {
-        self.0.apply(event);
-    }
-    #[on]
-    fn mailed(&mut self, Mailed(event): Mailed) {
-        self.0.apply(event);
-    }
-    #[snapshot]
-    fn snapshot(&self) -> Events {
-        self.0.snapshot()
-    }
-    #[restore]
-    fn restore(&mut self, effects: Events) {
-        self.0.restore(effects);
-    }
-    async fn joined(&mut self, cx: &mut Context<Self>) -> devts::Result {
-        self.0.joined(cx)
-    }
-    async fn gap(&mut self, gap: Gap, _: &mut Context<Self>) {
-        self.0.gap(gap);
-    }
-}
+node_with_state!(Mailer, "mailer", Mailed, {});
 
 struct Pager(Probe);
 
