@@ -5,6 +5,7 @@ use crate::claim::TypeEntry;
 use crate::codec::{CodecError, Reader, put_life, put_varint};
 use crate::id::Life;
 use alloc::vec::Vec;
+use core::borrow::Borrow;
 
 /// The pseudo codec of the table entries that describe their origin instead of a type. The first entry of a
 /// table identifies the origin's kind, and each later one is an [`emitted_marker`].
@@ -64,9 +65,9 @@ impl Emitter {
     }
 
     /// Appends a list of emitters. Journals use this encoding too, so it must never change.
-    pub fn put_list(out: &mut Vec<u8>, emitters: &[Emitter]) {
+    pub fn put_list(out: &mut Vec<u8>, emitters: &[impl Borrow<Emitter>]) {
         put_varint(out, emitters.len() as u64);
-        for Emitter { origin, last, time, kind, names } in emitters {
+        for Emitter { origin, last, time, kind, names } in emitters.iter().map(Borrow::borrow) {
             put_life(out, *origin);
             [last, time, kind].iter().for_each(|number| out.extend_from_slice(&number.to_le_bytes()));
             put_varint(out, names.len() as u64);

@@ -172,8 +172,8 @@ impl Engine {
 
     /// Returns the summaries of all origins. Pass these to [`Engine::restore_emitters`] after a restart.
     #[doc(hidden)]
-    pub fn emitters(&self) -> Vec<Emitter> {
-        self.events.emitters.iter().cloned().collect()
+    pub fn emitters(&self) -> impl Iterator<Item = &Emitter> {
+        self.events.emitters.iter()
     }
 
     /// Sets the wall-clock time, since the Unix epoch, with which the summaries of origins are dated.
@@ -200,5 +200,12 @@ impl Engine {
     #[doc(hidden)]
     pub fn needs_events(&self, origin: Life, last: u64) -> bool {
         self.events.needs(origin, last)
+    }
+
+    /// Returns whether the summary of an origin proves that, by [`Engine::set_needs`], this node needs none
+    /// of its events up to `last`.
+    #[doc(hidden)]
+    pub fn are_events_irrelevant(&self, origin: Life, last: u64) -> bool {
+        self.events.are_irrelevant(origin, last)
     }
 }

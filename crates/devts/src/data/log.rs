@@ -280,7 +280,7 @@ impl Log {
         self.add(|buffer| {
             buffer.end_records();
             buffer.ended.iter().for_each(|(origin, age)| repeated.ended(*origin, *age));
-            repeated.emitters(&buffer.emitters);
+            repeated.append(&buffer.summaries);
             (buffer.since_state, buffer.incomplete) = (repeated.bytes.len() + buffer.head_start(), false);
             buffer.cuts += 1;
             // The checkpoint deletes the type records of peers, so they have to be recorded again.
@@ -292,9 +292,15 @@ impl Log {
     }
 
     /// Sets how long ago each departed process left the cluster, and the summaries of all origins.
-    pub(crate) fn set_origins(&self, ended: Vec<(Life, Duration)>, emitters: Vec<Emitter>) {
+    pub(crate) fn set_origins<'a>(
+        &self,
+        ended: Vec<(Life, Duration)>,
+        emitters: impl Iterator<Item = &'a Emitter>,
+    ) {
+        let mut summaries = Records::default();
+        summaries.emitters(&Vec::from_iter(emitters));
         let mut buffer = lock(&self.buffer);
         buffer.ended = ended;
-        buffer.emitters = emitters;
+        buffer.summaries = summaries;
     }
 }

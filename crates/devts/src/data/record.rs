@@ -186,8 +186,13 @@ impl Records {
         self.bytes.put_u64_le(millis);
     }
 
+    pub(crate) fn append(&mut self, other: &Records) {
+        self.bytes.extend_from_slice(&other.bytes);
+        self.own = None;
+    }
+
     /// Appends the summaries of origins, unless there are none.
-    pub(crate) fn emitters(&mut self, emitters: &[Emitter]) {
+    pub(crate) fn emitters(&mut self, emitters: &[&Emitter]) {
         let Some(first) = emitters.first() else { return };
         let mut list = Vec::new();
         Emitter::put_list(&mut list, emitters);
@@ -441,7 +446,7 @@ mod tests {
         ];
         let emitters = vec![Emitter { origin: life(1), last: 5, time: 10, kind: 3, names: vec![9] }];
         let mut records = Records::default();
-        records.emitters(&emitters);
+        records.emitters(&[&emitters[0]]);
         assert_eq!(records.bytes, parts.concat());
         assert_eq!(next(&mut parts.concat().into()), Some(Record::Emitters(emitters)));
     }

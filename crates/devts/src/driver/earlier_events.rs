@@ -30,10 +30,9 @@ impl Driver {
     /// Returns the origins in `baseline` that may have emitted an event that this node needs.
     pub(super) fn needed_origins(&self, baseline: &Vector) -> SortedSet<Life> {
         let is_needed = |(origin, last): &(&Life, &u64)| {
-            let emitter = self.engine.emitter(**origin).filter(|emitter| emitter.last >= **last);
             **last > 0
                 && !self.core.origins.is_ignored(**origin)
-                && emitter.is_none_or(|emitter| needs_events_of(&self.core, emitter))
+                && !self.engine.are_events_irrelevant(**origin, **last)
         };
         baseline.iter().filter(is_needed).map(|(origin, _)| *origin).collect()
     }
@@ -45,14 +44,6 @@ impl Driver {
             self.engine.is_forgotten(**origin) && !self.engine.needs_events(**origin, **last)
         };
         snapshot.iter().filter(is_irrelevant).map(|(origin, _)| *origin).collect()
-    }
-
-    /// Records the summary of a departed origin at once. The journal has no other trace of an ignored origin,
-    /// and a crash may precede the next checkpoint.
-    pub(super) fn store_summary(&self, origin: Life) {
-        if let (Some(log), Some(emitter)) = (&self.core.log, self.engine.emitter(origin)) {
-            log.record(|records| records.emitters(std::slice::from_ref(emitter)));
-        }
     }
 
     /// Returns what the members know about a state of this node's kind from before its join.
@@ -95,7 +86,7 @@ impl Driver {
         let Some(oldest_member) = self.engine.known().map(|known| known.claim.life.boot).min() else {
             return false;
         };
-        let emitters = self.engine.emitters().into_iter().map(|emitter| emitter.origin);
+        let emitters = self.engine.emitters().map(|emitter| emitter.origin);
         let has_older_process =
             emitters.chain(baseline.keys().copied()).any(|life| life.boot < oldest_member);
         let age = self.core.runtime.wall().saturating_sub(Duration::from_micros(oldest_member));

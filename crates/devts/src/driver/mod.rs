@@ -342,6 +342,14 @@ impl Driver {
         self.origins_noted = now;
     }
 
+    /// Records the summary of a departed origin at once. The journal has no other trace of an ignored origin,
+    /// and a crash may precede the next checkpoint.
+    fn store_summary(&self, origin: Life) {
+        if let (Some(log), Some(emitter)) = (&self.core.log, self.engine.emitter(origin)) {
+            log.record(|records| records.emitters(&[emitter]));
+        }
+    }
+
     // ---- Shutdown ----
 
     /// Signals dispatch to stop once all accepted requests have been answered, or the time allowed for that

@@ -104,11 +104,16 @@ impl EventDelivery {
     /// Returns whether this node should have handled some of the events of an expired origin up to `last`.
     pub(crate) fn needs(&self, origin: Life, last: u64) -> bool {
         let is_known = self.last_known(origin) > 0;
-        let Some(Needs { first_boot, is_needed }) = &self.needs else { return is_known };
-        let emitter = self.emitters.get(origin);
-        let emitted_at = emitter.map_or(0, |emitter| emitter.time).max(origin.boot);
-        let is_unneeded = emitter.is_some_and(|emitter| emitter.last >= last && !is_needed(emitter));
-        (is_known || emitted_at > *first_boot) && !is_unneeded
+        let Some(needs) = &self.needs else { return is_known };
+        let emitted_at = self.emitters.get(origin).map_or(0, |emitter| emitter.time).max(origin.boot);
+        (is_known || emitted_at > needs.first_boot) && !self.are_irrelevant(origin, last)
+    }
+
+    /// Returns whether the summary of an origin covers its events up to `last`, and this node needs none of
+    /// them.
+    pub(crate) fn are_irrelevant(&self, origin: Life, last: u64) -> bool {
+        let Some(Needs { is_needed, .. }) = &self.needs else { return false };
+        self.emitters.get(origin).is_some_and(|emitter| emitter.last >= last && !is_needed(emitter))
     }
 
     /// Reports gaps for the origins whose missed events can no longer arrive.

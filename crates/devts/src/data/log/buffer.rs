@@ -6,7 +6,6 @@ use crate::sync::oneshot::Sender;
 use crate::sync::waiters::Waiters;
 use devts_proto::Life;
 use devts_proto::claim::TypeEntry;
-use devts_proto::emitter::Emitter;
 use devts_proto::sorted::{SortedMap, SortedSet};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -86,7 +85,8 @@ pub(super) struct Buffer {
     pub(super) kept_types: SortedSet<Life>,
     /// For each departed process, how long ago it left the cluster.
     pub(super) ended: Vec<(Life, Duration)>,
-    pub(super) emitters: Vec<Emitter>,
+    /// The summaries of all origins, which each checkpoint repeats.
+    pub(super) summaries: Records,
     pub(super) steps: Vec<Step>,
     /// The records that have not been moved to `steps` yet.
     pub(super) records: Records,
