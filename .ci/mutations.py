@@ -604,7 +604,7 @@ TESTED = [
      "a state that changes when it is decoded passes for one that is only in another order",
      "-p devts-store --lib one_record_that_changes_when_it_is_decoded_fails_the_compaction"),
     ("profile-ignores-new-fields", f"{STORE}/machine/base.rs",
-     "self.fields.covers(&present)", "!present.is_empty()",
+     "|| self.decoded.contains(field)", "|| field.is_known",
      "a field that first occurs in a later state is never listed as one that a rollback may drop",
      "-p devts-store --lib field_of_a_new_variant_is_classified_when_it_first_occurs"),
     ("defaults-not-hidden", f"{STORE}/machine/base.rs",

@@ -98,7 +98,7 @@ impl Engine {
     ///
     /// Linux closes the connections of a killed process before its listener. A redial in between is accepted,
     /// and is reset when the listener closes, however late that is. The reset does not prove that the process
-    /// is gone, but the next dial is certain to be refused. Each long-lived link allows one repetition, so a
+    /// is gone, but if it is, the next dial is refused. Each long-lived link allows one repetition, so a
     /// peer or proxy that resets every connection is still dialled with backoff.
     pub(super) fn repeat_first_redial(&mut self, link: &Link) {
         let Some(DialPurpose::Member(node)) = link.purpose else { return };

@@ -1,14 +1,15 @@
 //! Turns an encoded state into a base, after verifying that it survives a restart and a rollback.
 //!
 //! A full verification decodes and encodes the state once, to see that it stays the same, and again for each
-//! group of [fields](super::fields) that may have their default value. Its result is a [`Profile`]. Most later
-//! states have the same profile, and a single pass confirms that.
+//! group of [fields](super::fields) that may have their default value. Its result is a [`Profile`]. Most
+//! later states have the same profile, and a single pass confirms that.
 
 use super::digest::Digest;
 use super::erased::{MachineType, Representation};
 use super::field_set::FieldSet;
 use super::fields::FieldUsage;
 use super::head;
+use super::occurrences::Occurrences;
 use super::round_trip::RoundTrip;
 use super::timers::PendingTimers;
 use crate::storage::blob::{Blob, LARGE};
@@ -58,11 +59,13 @@ impl EncodedState {
 
 /// What a full verification has found out about a state.
 ///
-/// A profile is valid only for the binary that made it, so it is never read from a stored base. Confirming it
-/// skips the values of the default fields, and relies on an earlier pass having decoded the same values.
+/// Confirming a profile skips the values of the default fields, and relies on the full verification having
+/// decoded the same defaults for the same types. So a profile is valid only in the binary that made it, and
+/// is never read from a stored base.
 #[derive(Clone, Debug)]
 pub(crate) struct Profile {
     fields: FieldUsage,
+    decoded: Occurrences,
     pub(super) representation: Representation,
 }
 
@@ -70,18 +73,20 @@ impl Profile {
     /// Verifies a state in full. The fields that are known to be `in_use` are not tested again.
     pub(super) fn of(round_trip: &RoundTrip<'_>, in_use: FieldSet) -> Result<Profile, String> {
         for representation in [Representation::Compact, Representation::HumanReadable] {
-            if let Some(present) = round_trip.run(&FieldSet::default(), representation)? {
-                let fields = FieldUsage::of(round_trip, representation, &present, in_use);
-                return Ok(Profile { fields, representation });
+            if let Some(decoded) = round_trip.run(&FieldSet::default(), representation)? {
+                let fields = FieldUsage::of(round_trip, representation, &decoded.fields(), in_use);
+                return Ok(Profile { fields, decoded, representation });
             }
         }
         Err("it changes when it is serialized and deserialized".into())
     }
 
-    /// Returns whether another state has this profile too: it has no further fields, and stays the same when it
-    /// is decoded without the default fields.
+    /// Returns whether another state has this profile too: it stays the same when it is decoded without the
+    /// default fields, and has no field that needs a test.
     pub(super) fn fits(&self, round_trip: &RoundTrip<'_>) -> bool {
-        let present = round_trip.run(&self.fields.defaults, self.representation);
-        present.is_ok_and(|present| present.is_some_and(|present| self.fields.covers(&present)))
+        let Ok(Some(present)) = round_trip.run(&self.fields.defaults, self.representation) else {
+            return false; // a full verification follows, and reports any error
+        };
+        present.iter().all(|field| self.fields.in_use.contains(field) || self.decoded.contains(field))
     }
 }

@@ -28,7 +28,8 @@ const SMALL_STATE: usize = 64 << 10;
 /// One in this many compactions of a small state is checked with a replay. Samples alone would check only the
 /// last few commands of a busy store, and so could miss a field that is not serialized.
 const CHECKED_ONE_IN: u32 = 8;
-/// The largest state that a turn encodes, unless a backup needs a state that is known to have diverged.
+/// The largest [`likely_len`] that a turn encodes, unless a backup needs a state that is known to have
+/// diverged.
 const EXCEPTIONAL_LEN: usize = 32 << 20;
 /// The period of the samples doubles when the state reaches twice this size, and again with each further
 /// doubling.
@@ -74,10 +75,11 @@ fn running_len(encoded: &EncodedMachine) -> usize {
     encoded.state_len() + encoded.commands_len()
 }
 
-/// Estimates the encoded size of the running state. Many commands replace or remove data, and counting them in
-/// full would keep a busy state of half of [`EXCEPTIONAL_LEN`] out of samples and backups.
+/// Estimates the encoded size of the running state. The commands of a busy store mostly replace data, and
+/// counting all of them would keep a state above half of [`EXCEPTIONAL_LEN`] out of samples and backups. The
+/// estimate is at least three quarters of [`running_len`].
 fn likely_len(encoded: &EncodedMachine) -> usize {
-    encoded.state_len() + encoded.commands_len() / 2
+    running_len(encoded) - encoded.commands_len().min(encoded.state_len()) / 2
 }
 
 /// Returns whether the running state is small enough for a turn to encode it occasionally.
@@ -227,8 +229,8 @@ impl Compaction {
         // which its size is announced, and again at the limit.
         let mark = if len < self.max_bytes / 5 * 4 { self.max_bytes / 10 * 9 } else { self.max_bytes };
         let headroom = mark.saturating_sub(len);
-        // A command can add more than its length, and others arrive during the compaction. So the commands get
-        // only half of the headroom, unless that is less than half of the state.
+        // A command can add more than its length, and others arrive during the compaction, so the commands
+        // normally get half of the headroom. To keep compactions apart, a large state gets up to all of it.
         let share_of_headroom = (len / 2).clamp(headroom / 2, headroom);
         len.saturating_mul(COMMANDS_PER_STATE).min(share_of_headroom).max(MIN_COMMAND_BYTES)
     }
@@ -282,7 +284,8 @@ mod tests {
     }
 
     #[test]
-    fn busy_state_of_21_mib_can_be_sampled_and_backed_up_as_it_is_served() {
-        assert!(can_encode_in_turn(&fill_until_due(&schedule(256), 21, 100)));
+    fn busy_state_of_up_to_21_mib_can_be_sampled_and_backed_up_as_it_is_served() {
+        let can_encode = |state_mib| can_encode_in_turn(&fill_until_due(&schedule(256), state_mib, 100));
+        assert_eq!([21, 22].map(can_encode), [true, false]);
     }
 }

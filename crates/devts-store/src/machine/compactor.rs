@@ -52,26 +52,33 @@ impl Compactor {
     /// Folds the commands up to the task's index into a new base.
     pub(super) fn compact(&self, encoded: &EncodedMachine, task: Task) -> Result<Compacted, String> {
         let Task { index, source, takes_sample } = task;
-        let is_served = !matches!(source, Source::Replay);
-        let replayed = match source {
-            Source::ServedAndReplay(_) => Some(self.replay(encoded, index, |_, _| false)?.0.digest()?),
-            Source::Replay | Source::Served(_) => None,
-        };
-        let (state, profile) = match source {
-            Source::Replay => self.replay_and_verify(encoded, index)?,
-            Source::Served(state) | Source::ServedAndReplay(state) => {
+        let (state, profile, replayed) = match source {
+            Source::Replay => {
+                let (state, profile) = self.replay_and_verify(encoded, index)?;
+                (state, profile, None)
+            }
+            Source::Served(state) => {
                 let profile = self.verify_served(encoded, &state.state)?;
-                (state, profile)
+                (state, profile, None)
+            }
+            Source::ServedAndReplay(state) => {
+                let replayed = self.replay(encoded, index, |_, _| false)?.0.digest()?;
+                let profile = self.verify_served(encoded, &state.state)?;
+                (state, profile, Some(replayed))
             }
         };
         let digest = (takes_sample || replayed.is_some()).then(|| state.digest()).transpose()?;
+        let is_reproduced = match (replayed, digest) {
+            (Some(replayed), Some(served)) => replayed.content == served.content,
+            _ => true,
+        };
+        let is_served = replayed.is_some();
+        let sample = digest.filter(|_| takes_sample).map(|digest| Sample { digest, is_served, tag: 0 });
         Ok(Compacted {
             base: state.into_base(&self.scratch, index, &profile)?,
             profile,
-            sample: digest.filter(|_| takes_sample).map(|digest| Sample { digest, is_served, tag: 0 }),
-            is_reproduced: replayed
-                .zip(digest)
-                .is_none_or(|(replayed, served)| replayed.content == served.content),
+            sample,
+            is_reproduced,
         })
     }
 
@@ -96,27 +103,28 @@ impl Compactor {
 
     fn verify_served(&self, encoded: &EncodedMachine, state: &Blob) -> Result<Profile, String> {
         let round_trip = self.round_trip(state);
-        match self.profile.as_ref().filter(|profile| profile.fits(&round_trip)) {
-            Some(profile) => Ok(profile.clone()),
-            None => Profile::of(&round_trip, DecodedMachine::read(self.machine_type, encoded.base())?.1),
+        if let Some(profile) = self.profile.as_ref().filter(|profile| profile.fits(&round_trip)) {
+            return Ok(profile.clone());
         }
+        let (old_state, in_use) = DecodedMachine::read(self.machine_type, encoded.base())?;
+        drop(old_state); // there is memory for only one copy beside the running state
+        Profile::of(&round_trip, in_use)
     }
 
-    /// Replays the commands up to `index` on the old base, and encodes the result. Also returns the fields that
-    /// the old base is known to use. See [`write_state`] for `is_verified`.
+    /// Replays the commands up to `index` on the old base, and encodes the result. Also returns the fields
+    /// that the old base is known to use. See [`write_state`] for `verify`.
     fn replay(
         &self,
         encoded: &EncodedMachine,
         index: u64,
-        is_verified: impl FnMut(&Blob, Representation) -> bool,
+        verify: impl FnMut(&Blob, Representation) -> bool,
     ) -> Result<(EncodedState, FieldSet), String> {
         let build = || {
             let (mut loaded, in_use) = DecodedMachine::read(self.machine_type, encoded.base())?;
             loaded.replay(&self.scratch, &self.triage.untraced(), encoded, index)?;
             Ok((loaded.state, (loaded.timers, loaded.time, in_use)))
         };
-        let (state, (timers, time, in_use)) =
-            write_state(self.machine_type, &self.scratch, build, is_verified)?;
+        let (state, (timers, time, in_use)) = write_state(self.machine_type, &self.scratch, build, verify)?;
         Ok((EncodedState { state, timers, time }, in_use))
     }
 

@@ -74,6 +74,7 @@ impl Digester {
     }
 
     pub(super) fn finish(self) -> Digest {
+        debug_assert!(self.open.is_empty() && self.incomplete.is_empty(), "the value is incomplete");
         self.value
     }
 
@@ -101,8 +102,8 @@ impl Digester {
 }
 
 enum Token {
-    /// A number, a string of definite length, a simple value, or one of those with tags. It is hashed as it
-    /// is encoded.
+    /// A number, a string of definite length or a simple value. It is hashed as it is encoded, together with
+    /// any tag before it. The encoder writes tags only for 128-bit integers, so no container has one.
     Leaf,
     /// The header of an array, of a map, or of a string in chunks.
     Start { major: u8, len: Option<u64> },
@@ -221,6 +222,7 @@ mod tests {
         assert_eq!(digest, Digest { content: 0x9c75_4564_f413_7bf2, order: 0x83e3_016e_3cc8_f653 });
     }
 
+    /// The expected value is golden too.
     #[test]
     fn digest_does_not_depend_on_the_size_of_the_pieces() {
         // {"a": [[], {}, 2(h'0102'), -70000, 0.5, null],

@@ -54,11 +54,6 @@ impl FieldUsage {
         }
         usage
     }
-
-    /// Returns whether each of these fields is classified.
-    pub(super) fn covers(&self, fields: &FieldSet) -> bool {
-        fields.iter().all(|field| self.defaults.contains(field) || self.in_use.contains(field))
-    }
 }
 
 /// Decodes the state without these fields. Returns the fields that were hidden, if there were any and the
@@ -70,5 +65,5 @@ fn hide_without_loss(
 ) -> Option<FieldSet> {
     let wanted: FieldSet = fields.iter().copied().collect();
     let present = round_trip.run(&wanted, representation).ok()??;
-    Some(present.filtered(|field| wanted.contains(field))).filter(|hidden| !hidden.is_empty())
+    Some(present.fields().filtered(|field| wanted.contains(field))).filter(|hidden| !hidden.is_empty())
 }

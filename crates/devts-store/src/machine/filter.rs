@@ -8,13 +8,11 @@ use serde::de::{
     DeserializeSeed, Deserializer, EnumAccess, Error, IgnoredAny, MapAccess, SeqAccess, VariantAccess,
     Visitor,
 };
+use std::any::type_name;
 use std::borrow::Cow;
 use std::fmt;
 
 type Names = &'static [&'static str];
-
-/// The start and the length of a field's name, and of its parent's.
-type FieldAddress = ((usize, usize), (usize, usize));
 
 /// One occurrence of a struct field in the input.
 #[derive(Clone, Copy, Debug)]
@@ -22,6 +20,8 @@ pub(crate) struct Field<'a> {
     /// The name of the closest field or variant around the struct. Empty at the top level.
     pub(crate) parent: &'a str,
     pub(crate) name: &'a str,
+    /// Identifies the type of the struct within this binary.
+    pub(crate) owner: &'static str,
     /// The number of fields and variants around the struct.
     pub(crate) depth: usize,
     /// Whether the type being deserialized has this field.
@@ -31,14 +31,7 @@ pub(crate) struct Field<'a> {
 impl<'a> Field<'a> {
     /// Identifies a field that does not come from an input.
     pub(crate) fn named(parent: &'a str, name: &'a str) -> Field<'a> {
-        Field { parent, name, depth: 0, is_known: true }
-    }
-
-    /// Returns the place of the names in memory, for a field of an input that the type knows. Such names are
-    /// static, so fields with the same address are the same field.
-    pub(super) fn address(self) -> Option<FieldAddress> {
-        let address = |text: &str| (text.as_ptr().addr(), text.len());
-        self.is_known.then(|| (address(self.name), address(self.parent)))
+        Field { parent, name, owner: "", depth: 0, is_known: true }
     }
 }
 
@@ -57,13 +50,15 @@ struct Scope<'a> {
     depth: usize,
     /// The fields of the struct, or the variants of the enum, that the wrapped visitor expects.
     names: Option<Names>,
+    /// The type of that visitor.
+    owner: &'static str,
 }
 
 impl<'a, T> Filtered<'a, T> {
     pub(crate) fn new(seed: T, hides: &'a dyn Fn(Field<'_>) -> bool) -> Filtered<'a, T> {
         Filtered {
             inner: seed,
-            scope: Scope { hides, shows_variants: false, parent: "", depth: 0, names: None },
+            scope: Scope { hides, shows_variants: false, parent: "", depth: 0, names: None, owner: "" },
         }
     }
 
@@ -83,7 +78,7 @@ impl<'a> Scope<'a> {
     }
 
     fn expecting<V>(self, names: Names, visitor: V) -> Filtered<'a, V> {
-        Filtered { inner: visitor, scope: Scope { names: Some(names), ..self } }
+        Filtered { inner: visitor, scope: Scope { names: Some(names), owner: type_name::<V>(), ..self } }
     }
 }
 
@@ -208,11 +203,12 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Entries<'_, A> {
     type Error = A::Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
-        let Scope { hides, parent, depth, names: Some(fields), .. } = self.scope else {
+        let Scope { hides, parent, depth, names: Some(fields), owner, .. } = self.scope else {
             return self.map.next_key_seed(self.scope.wrap(seed));
         };
         while let Some(name) = self.map.next_key_seed(Lookup(fields))? {
-            if hides(Field { parent, name: &name, depth, is_known: matches!(name, Cow::Borrowed(_)) }) {
+            let is_known = matches!(name, Cow::Borrowed(_));
+            if hides(Field { parent, name: &name, owner, depth, is_known }) {
                 self.map.next_value::<IgnoredAny>()?;
                 continue;
             }
@@ -244,7 +240,7 @@ impl<'a, 'de, A: EnumAccess<'de>> EnumAccess<'de> for Filtered<'a, A> {
         let (name, variant) = self.inner.variant_seed(Lookup(scope.names.unwrap_or_default()))?;
         if let Cow::Borrowed(name) = name {
             if scope.shows_variants {
-                (scope.hides)(Field { parent: scope.parent, name, depth: scope.depth, is_known: true });
+                (scope.hides)(Field { depth: scope.depth, ..Field::named(scope.parent, name) });
             }
             scope = scope.inside(name);
         }

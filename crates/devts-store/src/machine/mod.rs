@@ -20,6 +20,7 @@ pub(crate) mod format;
 mod head;
 pub(crate) mod loan;
 pub(crate) mod observers;
+mod occurrences;
 pub(crate) mod replay;
 mod round_trip;
 pub(crate) mod running;

@@ -12,7 +12,7 @@ use super::filter::Field;
 use super::format::{catch, guard, is_missing_field, panicked};
 use super::head;
 use super::loan::LendableState;
-use super::round_trip::decode_with_fields;
+use super::occurrences::decode_with_fields;
 use super::state_writer::{encoded_len, write_state};
 use super::timers::{PendingTimers, Refusals};
 use crate::compat::head::BaseContents;
@@ -167,6 +167,7 @@ impl DecodedMachine {
         let (_, stored) =
             decode_with_fields(self.machine_type, &contents.state, &|field| !field.is_known).ok()?;
         let (_, current) = decode_with_fields(self.machine_type, &written, &|_| false).ok()?;
+        let stored = stored.fields();
         if current.iter().all(|field| stored.contains(field)) {
             return None;
         }
@@ -217,7 +218,10 @@ impl DecodedMachine {
                 let is_droppable = |field: Field<'_>| !field.is_known && defaults.contains(field);
                 ((machine_type.decode)(&bytes, &is_droppable)?, in_use.clone())
             }
-            None => decode_with_fields(machine_type, &bytes, &|_| false)?,
+            None => {
+                let (state, present) = decode_with_fields(machine_type, &bytes, &|_| false)?;
+                (state, present.fields())
+            }
         };
         let state = LendableState::new(state);
         Ok((DecodedMachine { machine_type, state, timers, time, last_skipped: 0 }, in_use))

@@ -3,14 +3,13 @@
 //! The second encoding is never stored. It is compared with the first one as it is produced.
 
 use super::digest::{Digest, Digester};
-use super::erased::{AnyMachine, MachineType, Representation};
+use super::erased::{MachineType, Representation};
 use super::field_set::FieldSet;
-use super::filter::Field;
+use super::occurrences::{Occurrences, decode_with_fields};
 use crate::storage::blob::Blob;
 use crate::storage::scratch::{BLOCK, Scratch};
 use bytes::{Buf, Bytes};
-use devts_proto::sorted::SortedMap;
-use std::cell::{OnceCell, RefCell};
+use std::cell::OnceCell;
 use std::io;
 
 /// An encoded state under test.
@@ -34,7 +33,7 @@ impl<'a> RoundTrip<'a> {
         &self,
         hidden: &FieldSet,
         representation: Representation,
-    ) -> Result<Option<FieldSet>, String> {
+    ) -> Result<Option<Occurrences>, String> {
         let (state, present) =
             decode_with_fields(self.machine_type, self.encoding, &|field| hidden.contains(field))?;
         let mut comparison = Comparison::new(self.encoding);
@@ -53,28 +52,6 @@ impl<'a> RoundTrip<'a> {
     fn digest(&self) -> Result<Digest, String> {
         self.digest.get_or_init(|| Digest::of(self.encoding)).clone()
     }
-}
-
-/// Decodes a state without the fields that `hides` selects, and collects the fields that occur in it.
-pub(super) fn decode_with_fields(
-    machine_type: MachineType,
-    encoding: &Blob,
-    hides: &dyn Fn(Field<'_>) -> bool,
-) -> Result<(Box<dyn AnyMachine>, FieldSet), String> {
-    let present = RefCell::new(FieldSet::default());
-    let decide = |field: Field<'_>| {
-        present.borrow_mut().insert(field);
-        hides(field)
-    };
-    // A large state has millions of occurrences of a few fields. Comparing their names for each one would
-    // take as long as decoding them.
-    let decisions = RefCell::new(SortedMap::default());
-    let decide_once = |field: Field<'_>| match field.address() {
-        Some(address) => *decisions.borrow_mut().entry(address).or_insert_with(|| decide(field)),
-        None => decide(field),
-    };
-    let state = (machine_type.decode)(encoding, &decide_once)?;
-    Ok((state, present.into_inner()))
 }
 
 /// Compares an encoding that arrives in pieces with an original.

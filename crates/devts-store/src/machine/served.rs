@@ -47,8 +47,8 @@ impl ServedState {
         }
         let stored = encoded.clone();
         let compared = unblock_disk(node, move || {
-            let order = Task { index, source: Source::ServedAndReplay(state?), takes_sample: false };
-            compactor.compact(&stored, order)
+            let task = Task { index, source: Source::ServedAndReplay(state?), takes_sample: false };
+            compactor.compact(&stored, task)
         })
         .await;
         // If the state cannot be stored, the earlier state and its commands are the only possible backup. The

@@ -9,13 +9,13 @@ use std::ops::Deref;
 /// [`AnyMachine::encode`].
 ///
 /// Some states decode only from serde's human-readable representation. The state is freed before that is
-/// tested, so such a state is built twice. `is_verified` sees each encoding, and saves that test if it returns
-/// true.
+/// tested, so such a state is built twice. `verify` is called once for each encoding. It may decode it, and
+/// returns true if that has made the test unnecessary.
 pub(super) fn write_state<S: Deref<Target = dyn AnyMachine>, T>(
     machine_type: MachineType,
     scratch: &Scratch,
     build: impl Fn() -> Result<(S, T), String>,
-    mut is_verified: impl FnMut(&Blob, Representation) -> bool,
+    mut verify: impl FnMut(&Blob, Representation) -> bool,
 ) -> Result<(Blob, T), String> {
     let mut first_error = None;
     let mut representation = Representation::Compact;
@@ -26,7 +26,8 @@ pub(super) fn write_state<S: Deref<Target = dyn AnyMachine>, T>(
         drop(state);
         let written = writer.finish();
         let read_errors = scratch.read_errors();
-        let needs_check = !is_verified(&written, representation) && is_format_sensitive;
+        let is_verified = verify(&written, representation);
+        let needs_check = is_format_sensitive && !is_verified;
         let check = || (machine_type.decode)(&written, &|field| !field.is_known).err();
         let Some(error) = needs_check.then(check).flatten() else { return Ok((written, extra)) };
         // All nodes must choose the same representation, so a disk error must not decide it.

@@ -37,7 +37,8 @@ impl Server {
         let was_leader =
             self.phase.member_mut().is_some_and(|member| member.on_peer_gone(node, &self.common, cx));
         self.phase.known_mut().members.forget(node);
-        // The first voter does not wait for the next tick. Its pre-vote must not count the node as present.
+        // The first voter campaigns now instead of at the next tick. This follows `forget`, because a
+        // pre-vote must not count the old leader as present.
         if was_leader && let Some(member) = self.phase.member_mut() {
             member.check_timer(&self.common, cx);
         }

@@ -1,9 +1,9 @@
 //! Scratch files, which hold large encodings that would otherwise be in memory.
 //!
 //! They are never the durable copy of anything. They are fsynced only so that the kernel has no backlog of
-//! writes, behind which an fsync of the write-ahead log would wait. Each is unlinked as soon as it is open, so
-//! its space is freed with the last handle, even after a crash. Every block that is read back is compared with
-//! a checksum in memory. A block that cannot be written stays in memory, so writing never fails.
+//! writes, behind which an fsync of the write-ahead log would wait. Each is unlinked as soon as it is open,
+//! so its space is freed with the last handle, even after a crash. Every block that is read back is compared
+//! with a checksum in memory. A block that cannot be written stays in memory, so writing never fails.
 
 use super::activity::Activity;
 use super::appender::Appender;
@@ -122,14 +122,20 @@ impl Scratch {
         shared.created += 1;
         let name = Purpose::Scratch.file_name(shared.created);
         drop(shared);
-        let unlinked = disk.open(&name).and_then(|handle| disk.remove(&name).map(|()| handle));
-        match unlinked.and_then(Appender::new) {
-            Ok(handle) if handle.file().has_random_access() => lock(&file.contents).handle = Some(handle),
-            Ok(_) => lock(&self.shared).disk = None,
+        match open_unlinked(&*disk, &name) {
+            Ok(Some(handle)) => lock(&file.contents).handle = Some(handle),
+            Ok(None) => lock(&self.shared).disk = None,
             Err(error) => self.on_write_error(error),
         }
         file
     }
+}
+
+/// Creates a file that has no name. Returns `None` if the files of this disk cannot be read in parts.
+fn open_unlinked(disk: &dyn Disk, name: &str) -> io::Result<Option<Appender>> {
+    let file = disk.open(name)?;
+    disk.remove(name)?;
+    file.has_random_access().then(|| Appender::new(file)).transpose()
 }
 
 /// Builds a blob, which stays in memory unless it becomes [`LARGE`]. Its methods block.
@@ -193,7 +199,7 @@ impl ScratchFile {
         self.scratch.activity.add(bytes.len());
     }
 
-    /// Returns whether the write has succeeded. None follows a failed one, so the blocks on disk have no gaps.
+    /// Returns whether the write has succeeded. No write follows a failed one, so the file has no gaps.
     fn write_with(
         &self,
         contents: &mut Contents,

@@ -186,6 +186,7 @@ impl Records {
         self.bytes.put_u64_le(millis);
     }
 
+    /// Appends other records. They end the current run of own events, which only the last record can extend.
     pub(crate) fn append(&mut self, other: &Records) {
         self.bytes.extend_from_slice(&other.bytes);
         self.own = None;

@@ -131,8 +131,8 @@ impl<'de> Reader<'de> {
         Scalar::decode(self.next()?.0, self)
     }
 
-    /// Reads an item whose major type is `UNSIGNED`. The general case copies its bytes in a loop, so this reads
-    /// a whole word if there is one.
+    /// Reads an item whose major type is `UNSIGNED`. The general case copies its bytes in a loop, so this
+    /// reads a whole word if there is one.
     fn unsigned(&mut self) -> Result<u64, Error> {
         let Some([first, word @ ..]) = self.buffered().first_chunk::<9>().copied() else {
             return Ok(u64::decode(self)?);

@@ -32,7 +32,7 @@ pub(crate) struct Peer {
     /// refuses to admit the other.
     pub(crate) tunnel_until: Instant,
     pub(crate) redial: Backoff,
-    /// Whether the next failed dial is the first since a long-lived link was lost.
+    /// Whether the last link was long-lived, and no dial has been refused or repeated since it was lost.
     pub(crate) is_first_redial: bool,
     /// The last of this node's events that the peer has acknowledged.
     pub(crate) acked: u64,

@@ -1,12 +1,14 @@
 //! Tests that a compaction verifies a state in one pass, and still finds what a full verification finds.
 
 use super::{Compactor, Source, Task};
+use crate::machine::digest::Digest;
 use crate::machine::envelope::Envelope;
-use crate::machine::erased::{MachineType, downcast_state};
+use crate::machine::erased::{MachineType, Representation, downcast_state};
 use crate::machine::filter::Field;
 use crate::machine::format::encode;
 use crate::machine::head;
 use crate::machine::replay::DecodedMachine;
+use crate::storage::blob::Blob;
 use crate::storage::encoded::{BaseState, EncodedMachine};
 use crate::storage::scratch::Scratch;
 use crate::triage::Triage;
@@ -146,6 +148,30 @@ enum Origin {
     Shop {
         branch: Option<u8>,
     },
+    Depot {
+        site: Site,
+    },
+    Online {
+        site: Vec<Website>,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+struct Site {
+    gate: Option<u8>,
+}
+
+/// Its default needs the human-readable representation.
+#[derive(Serialize, Deserialize)]
+#[serde(default)]
+struct Website {
+    gate: Buffered,
+}
+
+impl Default for Website {
+    fn default() -> Website {
+        Website { gate: Buffered::Address([10, 0, 0, 1].into()) }
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -210,15 +236,46 @@ fn state_is_decoded_once_for_the_replay_and_once_to_verify_it() {
 }
 
 #[test]
-fn state_that_needs_the_human_readable_representation_keeps_it() {
+fn human_readable_representation_is_used_only_while_the_state_needs_it() {
     with_both_maps(|mut stored| {
         let buffered = || record(Origin::Buffered(Buffered::Address([10, 0, 0, 1].into())));
-        for change in [Change::Put(1, buffered()), Change::Put(2, buffered()), Change::Fill] {
+        for (change, expected) in [
+            (Change::Put(1, buffered()), Representation::HumanReadable),
+            (Change::Put(2, buffered()), Representation::HumanReadable),
+            (Change::Fill, Representation::Compact),
+        ] {
             stored.compact(change).unwrap();
+            assert_eq!(stored.compactor.profile.as_ref().unwrap().representation, expected);
             let served = stored.load().encode().unwrap();
-            assert_eq!(stored.encoded.base().state.len(), served.state.len());
-            assert!(stored.is_droppable("records", "note"));
+            assert_eq!(Digest::of(&stored.encoded.base().state), Digest::of(&served.state));
         }
+    });
+}
+
+/// The verification does not decode a default field, so it must notice that this one is of another type.
+#[test]
+fn default_of_a_second_type_with_the_same_field_names_is_decoded() {
+    with_both_maps(|mut stored| {
+        stored.compact(Change::Put(1, record(Origin::Depot { site: Site { gate: None } }))).unwrap();
+        stored.compact(Change::Put(2, record(Origin::Online { site: Vec::new() }))).unwrap();
+        assert!(stored.is_droppable("site", "gate"));
+        stored.compact(Change::Put(2, record(Origin::Online { site: vec![Website::default()] }))).unwrap();
+        assert_eq!(stored.compactor.profile.as_ref().unwrap().representation, Representation::HumanReadable);
+    });
+}
+
+#[test]
+fn served_state_gives_the_same_sample_as_a_replay() {
+    with_both_maps(|mut stored| {
+        stored.push(&Change::Put(100, record(Origin::Unknown)));
+        let served = Source::ServedAndReplay(stored.load().encode().unwrap());
+        let [served, replayed] = [served, Source::Replay].map(|source| {
+            let task = Task { index: stored.encoded.last(), source, takes_sample: true };
+            stored.compactor.compact(&stored.encoded, task).unwrap()
+        });
+        assert!(served.is_reproduced && matches!(served.base.state, Blob::File(..)));
+        let [served, replayed] = [served, replayed].map(|compacted| compacted.sample.unwrap());
+        assert_eq!((served.digest, served.is_served, replayed.is_served), (replayed.digest, true, false));
     });
 }
 
@@ -241,6 +298,11 @@ fn field_is_no_longer_droppable_once_one_record_uses_it() {
             .unwrap();
         assert!(!stored.is_droppable("records", "note"));
         assert_eq!(stored.compact(Change::Fill), Ok(2));
+        assert!(!stored.is_droppable("records", "note"));
+
+        stored.compactor.profile = None; // as after a restart
+        let served = Source::Served(stored.load().encode().unwrap());
+        stored.compact_until(stored.encoded.last(), served).unwrap();
         assert!(!stored.is_droppable("records", "note"));
     });
 }
