@@ -5,12 +5,13 @@ use crate::backup::{backups, explain};
 use crate::failure::Failure;
 use crate::files;
 use crate::output::{json, line, note};
+use devts::rt::PacedWriter;
 use devts_nodes::backup::{Backup, RestoredMap};
 use devts_nodes::store::Store;
 use futures_util::future::{Either, select};
 use serde_json::json;
 use std::fs::File;
-use std::io::{self, Read, Seek, Write};
+use std::io::{self, Read, Seek};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 
@@ -55,13 +56,14 @@ impl Input {
             return Ok(Input::File(file));
         }
         let Some(mut spool) = files::spool() else { return Input::load(file) };
+        let mut writer = PacedWriter::default(); // an instance may have its data on the same disk
         let mut spooled = 0;
         loop {
             let mut piece = Vec::new();
             if (&file).take(PIECE).read_to_end(&mut piece)? == 0 {
                 return Ok(Input::File(spool));
             }
-            if let Err(error) = spool.write_all(&piece) {
+            if let Err(error) = writer.write_at(&spool, spooled, &piece) {
                 files::note_spool_error(error);
                 spool.rewind()?;
                 return Input::load(spool.take(spooled).chain(&piece[..]).chain(file));

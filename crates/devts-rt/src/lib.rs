@@ -9,7 +9,7 @@ pub mod conformance;
 mod disk;
 mod threads;
 
-pub use disk::{Disk, File, Lock, Space, directory, is_full, is_locked_by_this_process};
+pub use disk::{Disk, File, Lock, PacedWriter, Space, directory, is_full, is_locked_by_this_process};
 pub use threads::{Work, on_own_thread};
 
 use futures_io::{AsyncRead, AsyncWrite};

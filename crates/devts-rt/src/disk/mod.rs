@@ -6,9 +6,11 @@ mod file;
 #[cfg_attr(windows, path = "windows.rs")]
 #[cfg_attr(not(any(unix, windows)), path = "other.rs")]
 mod os;
+mod paced;
 
 pub(crate) use directory::absolute;
 pub use directory::{directory, is_locked_by_this_process};
+pub use paced::PacedWriter;
 
 use std::any::Any;
 use std::fmt::Debug;

@@ -4,16 +4,13 @@ use super::directory::create_with;
 use super::format::{FRAME, Header, MAX_PAYLOAD, checksum, head};
 use super::journal::Locked;
 use super::names::{number, state_name};
-use devts_rt::{Disk, File};
+use devts_rt::{Disk, File, PacedWriter};
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-/// The state is written and fsynced in chunks of this size. A concurrent fsync of the journal may have to
-/// wait for all pending writes, so a large unsynced checkpoint would delay commits.
-const CHUNK: usize = 8 << 20;
-/// The size of one write. An allocator would retain a buffer for a whole chunk, once for each disk thread.
+/// The size of one write. An allocator would retain a buffer of several MiB, once for each disk thread.
 const BUFFER: usize = 256 << 10;
 
 /// A checkpoint that has been started, but not written yet.
@@ -71,7 +68,8 @@ impl Checkpoint {
         create_with(&*self.disk, &state_name(self.number), &|file| {
             let start = frame + FRAME as u64;
             let sum = checksum(self.number, frame, &[]);
-            let mut payload = Payload { file, start, written: 0, sum, chunk: Vec::new() };
+            let writer = PacedWriter::default();
+            let mut payload = Payload { file, writer, start, written: 0, sum, chunk: Vec::new() };
             write(&mut payload)?;
             payload.write()?;
             // The frame header holds the payload's length and checksum, so it is written last.
@@ -98,6 +96,7 @@ impl Checkpoint {
 /// The payload of a frame that is being written.
 struct Payload<'a> {
     file: &'a dyn File,
+    writer: PacedWriter,
     /// The offset of the payload in the file.
     start: u64,
     /// The number of bytes written so far. `sum` is their checksum.
@@ -116,11 +115,7 @@ impl Payload<'_> {
         }
         for bytes in bytes.chunks(BUFFER) {
             if self.chunk.len() + bytes.len() > BUFFER {
-                let chunks_before = self.written / CHUNK;
                 self.write()?;
-                if self.written / CHUNK > chunks_before {
-                    self.file.sync()?;
-                }
             }
             self.chunk.extend_from_slice(bytes);
         }
@@ -128,7 +123,7 @@ impl Payload<'_> {
     }
 
     fn write(&mut self) -> io::Result<()> {
-        self.file.write_at(self.start + self.written as u64, &self.chunk)?;
+        self.writer.write_at(self.file, self.start + self.written as u64, &self.chunk)?;
         self.sum = crc32c::crc32c_append(self.sum, &self.chunk);
         self.written += self.chunk.len();
         self.chunk.clear();
