@@ -14,6 +14,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub(crate) const MAX_KEY: usize = 120;
 pub(crate) const MAX_VALUE: u64 = 200_000_000;
 const BLOCK: usize = 256 << 10;
+/// One fsync of a whole value would stall every other fsync on the disk, and so all small writes.
+const FSYNC_BYTES: u64 = 8 << 20;
 const UNFINISHED: &str = ".part";
 /// Ends the name of a durable file that is about to replace its predecessor.
 const FINISHED: &str = ".new";
@@ -156,9 +158,13 @@ impl Draft {
 
     fn append(mut self, bytes: &[u8]) -> Result<Draft> {
         self.file.write_at(self.len, bytes)?;
+        let start = self.len;
         self.len += bytes.len() as u64;
         if self.len > HEADER as u64 + MAX_VALUE {
             return Err(io::Error::from(io::ErrorKind::FileTooLarge).into());
+        }
+        if self.len / FSYNC_BYTES > start / FSYNC_BYTES {
+            self.file.sync()?;
         }
         Ok(self)
     }
@@ -191,4 +197,18 @@ fn key_of(name: &str) -> Option<String> {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[test]
+fn large_value_is_fsynced_while_it_is_written() -> Result {
+    let world = devts::sim::World::new(1);
+    let host = world.machine("host");
+    let disk = devts::rt::Runtime::disk(&host, "blobs".as_ref())?;
+    let before = host.disk().counts().syncs;
+    let mut draft = Draft::create(disk, 1)?;
+    while draft.len < 20 << 20 {
+        draft = draft.append(&vec![0; BLOCK])?;
+    }
+    assert_eq!(host.disk().counts().syncs - before, 2);
+    Ok(())
 }

@@ -5,11 +5,15 @@ use devts::{Bytes, Result};
 use devts_store::{At, DiskMachine, Snapshot};
 use etcd_client::proto::PbTxnResponse;
 use redb::{Database, Durability, ReadableDatabase, TableDefinition, WriteTransaction};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tonic::Status;
 
 const POSITION: TableDefinition<(), &[u8]> = TableDefinition::new("position");
+/// redb fsyncs only when it commits. One fsync of a whole snapshot would stall every other fsync on the disk,
+/// including those of the Raft log.
+const FSYNC_BYTES: usize = 8 << 20;
 
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
 pub enum Command {
@@ -128,10 +132,17 @@ impl DiskMachine for Engine {
         let transaction = self.write()?;
         transaction.delete_table(ROWS)?;
         let mut rows = transaction.open_table(ROWS)?;
+        let file = File::options().write(true).open(&self.file)?;
+        let mut unsynced = 0;
         for record in snapshot {
             let record = record?;
             let (name, value): ((u8, &[u8]), _) = postcard::take_from_bytes(&record)?;
             rows.insert(name, value)?;
+            unsynced += record.len();
+            if unsynced >= FSYNC_BYTES {
+                file.sync_data()?;
+                unsynced = 0;
+            }
         }
         drop(rows);
         transaction.open_table(POSITION)?.insert((), position)?;

@@ -2,10 +2,14 @@
 
 use devts::rt::{Disk, File, Lock};
 use redb::{BackendError, Database, StorageBackend};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 const FILE: &str = "data.redb";
 const NEW_FILE: &str = "new.redb";
 const CACHE_BYTES: usize = 64 << 20;
+/// redb fsyncs only when it commits, and an install writes the whole state in one transaction. One fsync of
+/// gigabytes would stall every other fsync on the disk, including those of the Raft log.
+const FSYNC_BYTES: usize = 8 << 20;
 
 /// Opens the database. A new one is passed to `initialize` first.
 pub(crate) fn open(
@@ -19,7 +23,7 @@ pub(crate) fn open(
     if is_new {
         file.set_len(0)?;
     }
-    let backend = Backend { file, _lock: lock };
+    let backend = Backend { file, unsynced: AtomicUsize::new(0), _lock: lock };
     let database = Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(backend)?;
     if is_new {
         initialize(&database)?;
@@ -32,6 +36,7 @@ pub(crate) fn open(
 #[derive(Debug)]
 struct Backend {
     file: Box<dyn File>,
+    unsynced: AtomicUsize,
     _lock: Lock,
 }
 
@@ -49,10 +54,13 @@ impl StorageBackend for Backend {
     }
 
     fn sync_data(&self) -> Result<(), BackendError> {
+        self.unsynced.store(0, Relaxed);
         Ok(self.file.sync()?)
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
-        Ok(self.file.write_at(offset, data)?)
+        self.file.write_at(offset, data)?;
+        let unsynced = self.unsynced.fetch_add(data.len(), Relaxed) + data.len();
+        if unsynced >= FSYNC_BYTES { self.sync_data() } else { Ok(()) }
     }
 }

@@ -1,7 +1,9 @@
-//! Versions and compared records, on real files and without a store.
+//! Versions, compared records and installs, without a store.
 
 use super::*;
 use devts::Process;
+use devts::rt::Runtime;
+use devts::sim::World;
 use std::time::Duration;
 
 struct Replica {
@@ -112,5 +114,22 @@ fn compared_records_cover_the_index_of_keys() -> Result {
     let before = replica.compared()?;
     replica.change_by_hand(|transaction| Ok(transaction.open_table(KEYS)?.remove("tea").map(drop)?))?;
     assert_ne!(replica.compared()?, before);
+    Ok(())
+}
+
+#[test]
+fn large_install_is_fsynced_while_it_is_written() -> Result {
+    const MEBIBYTES: u64 = 48;
+    let world = World::new(1);
+    let host = world.machine("host");
+    let mut tables = Tables::open(Runtime::disk(&host, "redb".as_ref())?)?;
+    let changes = (1..=MEBIBYTES * 16).map(|index| {
+        let change = Change { index, key: index.to_string(), value: Some("x".repeat(60 << 10)) };
+        Ok(postcard::to_allocvec(&change)?)
+    });
+    let before = host.disk().counts().syncs;
+    tables.install(Snapshot::new(changes), b"installed")?;
+    let syncs = host.disk().counts().syncs - before;
+    assert!(syncs >= MEBIBYTES / 8, "only {syncs} fsyncs");
     Ok(())
 }
