@@ -12,15 +12,13 @@
 //! does not depend on the size of a row.
 
 use crate::files::{Files, stored_revision};
-use crate::sql;
+use crate::{checkpoints, sql};
 use devts::{Error, Result};
 use devts_store::Snapshot;
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;
-use std::fs::File;
 use std::sync::Arc;
 use std::sync::mpsc::{self, SyncSender};
-use std::time::Duration;
 use std::time::Instant;
 use std::{iter, mem, thread};
 
@@ -40,15 +38,12 @@ const TABLES: &str = "
     SELECT name FROM tables WHERE rootpage != 0 AND name != '_devts' AND name NOT GLOB 'sqlite_stat*'
     AND NOT EXISTS (SELECT 1 FROM virtuals WHERE instr(name, prefix) = 1) ORDER BY name";
 
-/// The pause between two fsyncs during a checkpoint.
-const FSYNC_PAUSE: Duration = Duration::from_millis(5);
-
 /// Starts the scans, and knows whether any is running.
 #[derive(Default)]
 pub(crate) struct Scans(Arc<()>);
 
 impl Scans {
-    /// Pins and reads the current state, and then runs a checkpoint.
+    /// Pins and reads the current state, and then runs a checkpoint of the log, which has grown meanwhile.
     ///
     /// A query borrows its connection, so an iterator cannot own both. A thread owns them instead, and stops
     /// reading when the snapshot is dropped.
@@ -61,7 +56,7 @@ impl Scans {
             let mut stream = Stream { sender, record: Vec::new(), records: 0 };
             let outcome = stream.write_database(&connection);
             _ = stream.sender.send(outcome.map(|()| None));
-            if let Err(error) = checkpoint(&connection, database) {
+            if let Err(error) = checkpoints::run(&connection, &database, 2) {
                 log::warn!("cannot run a checkpoint after a comparison, so the next sync will: {error}");
             }
             drop(running);
@@ -74,22 +69,6 @@ impl Scans {
     pub(crate) fn is_any_running(&self) -> bool {
         Arc::strong_count(&self.0) > 1
     }
-}
-
-/// Copies the write-ahead log, which has grown during the scan, into the database. Unlike the checkpoint of
-/// `sync`, this blocks no write. The second pass copies what was written during the first.
-///
-/// SQLite would fsync hundreds of megabytes at the end, which stalls every other fsync on the disk. So
-/// another thread keeps syncing meanwhile. SQLite's own fsync still reports any failure.
-fn checkpoint(connection: &Connection, database: Arc<File>) -> Result {
-    connection.execute_batch("ROLLBACK")?;
-    let (_running, stopped) = mpsc::channel::<()>();
-    thread::Builder::new().name("sqlite-fsync".into()).spawn(move || {
-        while stopped.recv_timeout(FSYNC_PAUSE) == Err(mpsc::RecvTimeoutError::Timeout) {
-            _ = database.sync_data();
-        }
-    })?;
-    Ok((0..2).try_for_each(|_| connection.pragma_update(None, "wal_checkpoint", "PASSIVE"))?)
 }
 
 struct Stream {

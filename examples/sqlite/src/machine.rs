@@ -1,5 +1,6 @@
 //! SQLite as the state machine of a store.
 
+use crate::checkpoints::Checkpoints;
 use crate::contents::{self, Scans};
 use crate::files::{
     Files, has_position_table, open_to_sync, store_position, store_revision, stored_revision,
@@ -34,6 +35,8 @@ enum PageLimit {
 }
 
 pub(crate) struct Sqlite {
+    /// Dropped first, so that the writer is the last connection, and removes the write-ahead log.
+    checkpoints: Checkpoints,
     files: Arc<Files>,
     writer: Session,
     scans: Scans,
@@ -52,6 +55,12 @@ impl DiskMachine for Sqlite {
     }
 
     fn apply(&mut self, mut batch: Vec<(Request, At)>, position: &[u8]) -> Result<Vec<Vec<Value>>> {
+        // A scan holds checkpoints back, and then runs one itself.
+        if !self.scans.is_any_running()
+            && let Err(error) = self.checkpoints.start_if_due(&self.writer.connection, &self.files)
+        {
+            log::warn!("cannot start a checkpoint, so the next sync will run it: {error}");
+        }
         let mut minimum = stored_revision(&self.writer.connection)?;
         for (request, _) in &mut batch {
             minimum = minimum.max(request.use_revision.unwrap_or_default());
@@ -70,12 +79,14 @@ impl DiskMachine for Sqlite {
         let replies = on_large_stack(|| self.commit(&batch, position, PageLimit::PerRequest));
         self.writer.set_spilling(true)?;
         if replies.as_ref().is_err_and(is_full) {
+            self.checkpoints.wait();
             truncate_log(&self.writer.connection);
         }
         replies.map_err(retry_if_full)
     }
 
     fn sync(&mut self) -> Result {
+        ignore_if_full(self.checkpoints.finish())?;
         self.files.remove_leftovers()?;
         // A checkpoint is not enough, because it stops at the oldest reader. SQLite holds no lock on this
         // file, so a second descriptor is harmless.
@@ -92,10 +103,7 @@ impl DiskMachine for Sqlite {
         connection.busy_timeout(Duration::from_millis(50))?;
         let checkpoint = connection.pragma_update(None, "wal_checkpoint", "RESTART");
         connection.busy_timeout(Duration::from_secs(5))?;
-        match checkpoint.map_err(Error::from) {
-            Err(error) if is_full(&error) => Ok(()), // the pages stay in the write-ahead log
-            result => result,
-        }
+        ignore_if_full(checkpoint.map_err(Error::from))
     }
 
     fn snapshot(&mut self) -> Result<Snapshot> {
@@ -104,10 +112,12 @@ impl DiskMachine for Sqlite {
 
     /// Pages can differ between healthy replicas, so this reads the rows.
     fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        self.checkpoints.wait(); // it could make SQLite refuse the checkpoint of the scan
         Ok(Some((contents::ENCODING, self.scans.start(&self.files)?)))
     }
 
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
+        self.checkpoints.wait(); // its open files would keep their space
         let writer = self.files.receive(snapshot, position).and_then(|()| open_writer(&self.files));
         let installed = writer.map(|writer| {
             self.writer = writer;
@@ -139,7 +149,14 @@ impl DiskMachine for Sqlite {
 impl Sqlite {
     pub(crate) fn open(directory: PathBuf) -> Result<Sqlite> {
         let files = Arc::new(Files::open(directory)?);
-        Ok(Sqlite { writer: open_writer(&files)?, files, scans: Scans::default(), damage: Arc::default() })
+        let writer = open_writer(&files)?;
+        Ok(Sqlite {
+            checkpoints: Checkpoints::default(),
+            writer,
+            files,
+            scans: Scans::default(),
+            damage: Arc::default(),
+        })
     }
 
     pub(crate) fn files(&self) -> Arc<Files> {
@@ -218,7 +235,7 @@ fn open_writer(files: &Files) -> Result<Session> {
     connection.execute_batch(
         "PRAGMA journal_mode = WAL;
          PRAGMA synchronous = NORMAL;          -- the Raft log has every command until the next `sync`
-         PRAGMA wal_autocheckpoint = 0;        -- `sync` runs the checkpoints
+         PRAGMA wal_autocheckpoint = 0;        -- it would run in a COMMIT, and delay that batch
          PRAGMA foreign_keys = OFF;            -- a deferred violation would fail the COMMIT of a whole batch
          CREATE TABLE IF NOT EXISTS _devts (position BLOB);",
     )?;
@@ -241,6 +258,11 @@ fn position(connection: &Connection) -> Result<Option<Vec<u8>>> {
 
 fn is_full(error: &Error) -> bool {
     error.downcast_ref().and_then(rusqlite::Error::sqlite_error_code) == Some(ErrorCode::DiskFull)
+}
+
+/// After a checkpoint that has found the disk full, the pages stay in the write-ahead log.
+fn ignore_if_full(checkpoint: Result) -> Result {
+    checkpoint.or_else(|error| if is_full(&error) { Ok(()) } else { Err(error) })
 }
 
 /// The store retries after `StorageFull`. Any other error stops this node.

@@ -99,6 +99,21 @@ fn command(index: u64, statements: &Value) -> (Request, At) {
 
 /// Only macOS acts on this setting, but SQLite reports it everywhere.
 #[test]
+fn pages_reach_the_database_before_a_sync() {
+    let mut replica = Replica::new();
+    replica.run("CREATE TABLE large (v)");
+    // The second round shows that checkpoints continue after the log has restarted.
+    for megabytes in [6, 12] {
+        replica.run("INSERT INTO large VALUES (zeroblob(3000000)), (zeroblob(3000000))");
+        replica.run("INSERT INTO large VALUES (1)");
+        replica.machine.checkpoints.finish().unwrap();
+        let len = fs::metadata(replica.machine.files.current()).unwrap().len();
+        assert!(len > megabytes * 1_000_000, "the database has only {len} bytes");
+        replica.machine.sync().unwrap();
+    }
+}
+
+#[test]
 fn connections_that_run_checkpoints_flush_the_cache_of_the_drive() {
     let mut replica = Replica::new();
     let mut scan = replica.machine.files.pin_for_checkpoint().unwrap();
