@@ -119,17 +119,22 @@ fn compared_records_cover_the_index_of_keys() -> Result {
 
 #[test]
 fn large_install_is_fsynced_while_it_is_written() -> Result {
-    const MEBIBYTES: u64 = 48;
+    const VALUE_BYTES: usize = 60 << 10;
     let world = World::new(1);
     let host = world.machine("host");
     let mut tables = Tables::open(Runtime::disk(&host, "redb".as_ref())?)?;
-    let changes = (1..=MEBIBYTES * 16).map(|index| {
-        let change = Change { index, key: index.to_string(), value: Some("x".repeat(60 << 10)) };
+    // The number of fsyncs that precede each record.
+    let (sender, syncs) = std::sync::mpsc::channel();
+    let disk = host.disk();
+    let changes = (1..=1600).map(move |index| {
+        sender.send(disk.counts().syncs)?;
+        let change = Change { index, key: index.to_string(), value: Some("x".repeat(VALUE_BYTES)) };
         Ok(postcard::to_allocvec(&change)?)
     });
-    let before = host.disk().counts().syncs;
     tables.install(Snapshot::new(changes), b"installed")?;
-    let syncs = host.disk().counts().syncs - before;
-    assert!(syncs >= MEBIBYTES / 8, "only {syncs} fsyncs");
+    // The first half may stay in the cache of redb.
+    let syncs: Vec<u64> = syncs.iter().skip(800).collect();
+    let unsynced = syncs.chunk_by(u64::eq).map(|records| records.len() * VALUE_BYTES).max();
+    assert!(unsynced <= Some(9 << 20), "{unsynced:?} bytes without an fsync");
     Ok(())
 }
