@@ -1,7 +1,9 @@
-//! Versions and compared records, on real files and without a store.
+//! Versions, compared records and installs, without a store.
 
 use super::*;
 use devts::Process;
+use devts::rt::Runtime;
+use devts::sim::World;
 use std::time::Duration;
 
 struct Replica {
@@ -112,5 +114,27 @@ fn compared_records_cover_the_index_of_keys() -> Result {
     let before = replica.compared()?;
     replica.change_by_hand(|transaction| Ok(transaction.open_table(KEYS)?.remove("tea").map(drop)?))?;
     assert_ne!(replica.compared()?, before);
+    Ok(())
+}
+
+#[test]
+fn large_install_is_fsynced_while_it_is_written() -> Result {
+    const VALUE_BYTES: usize = 60 << 10;
+    let world = World::new(1);
+    let host = world.machine("host");
+    let mut tables = Tables::open(Runtime::disk(&host, "redb".as_ref())?)?;
+    // The number of fsyncs that precede each record.
+    let (sender, syncs) = std::sync::mpsc::channel();
+    let disk = host.disk();
+    let changes = (1..=1600).map(move |index| {
+        sender.send(disk.counts().syncs)?;
+        let change = Change { index, key: index.to_string(), value: Some("x".repeat(VALUE_BYTES)) };
+        Ok(postcard::to_allocvec(&change)?)
+    });
+    tables.install(Snapshot::new(changes), b"installed")?;
+    // The first half may stay in the cache of redb.
+    let syncs: Vec<u64> = syncs.iter().skip(800).collect();
+    let unsynced = syncs.chunk_by(u64::eq).map(|records| records.len() * VALUE_BYTES).max();
+    assert!(unsynced <= Some(9 << 20), "{unsynced:?} bytes without an fsync");
     Ok(())
 }
