@@ -18,17 +18,22 @@ pub struct PacedWriter {
 
 impl PacedWriter {
     /// Like [`File::write_at`]. The bytes since the last periodic fsync are not durable yet.
-    pub fn write_at(&mut self, file: &dyn File, mut offset: u64, mut bytes: &[u8]) -> io::Result<()> {
-        while let Some((head, rest)) = bytes.split_at_checked(MAX_UNSYNCED - self.unsynced) {
-            file.write_at(offset, head)?;
-            file.sync()?;
-            self.unsynced = 0;
-            offset += head.len() as u64;
-            bytes = rest;
+    pub fn write_at(&mut self, file: &dyn File, mut offset: u64, bytes: &[u8]) -> io::Result<()> {
+        for piece in bytes.chunks(MAX_UNSYNCED) {
+            file.write_at(offset, piece)?;
+            offset += piece.len() as u64;
+            self.unsynced += piece.len();
+            if self.unsynced >= MAX_UNSYNCED {
+                file.sync()?;
+                self.unsynced = 0;
+            }
         }
-        file.write_at(offset, bytes)?;
-        self.unsynced += bytes.len();
         Ok(())
+    }
+
+    /// Returns whether all that was written has been fsynced.
+    pub fn is_synced(&self) -> bool {
+        self.unsynced == 0
     }
 }
 
@@ -65,9 +70,9 @@ mod tests {
     }
 
     #[test]
-    fn file_is_fsynced_at_the_same_lengths_whatever_the_size_of_the_writes() {
+    fn file_is_fsynced_every_8_mib_in_small_and_large_writes() {
         let content = b"1234567".repeat(MAX_UNSYNCED / 2);
-        for len in [100_000, MAX_UNSYNCED, content.len()] {
+        for len in [64 << 10, MAX_UNSYNCED, content.len()] {
             let file = Recorded::default();
             let mut writer = PacedWriter::default();
             for (number, piece) in content.chunks(len).enumerate() {

@@ -1,40 +1,32 @@
-//! `Appender`: writes a large file from front to back.
+//! `Appender`: writes a large file from front to back, and fsyncs it meanwhile.
 
 use super::blob::Blob;
-use devts::rt::File;
+use devts::rt::{File, PacedWriter};
 use std::io;
 use std::sync::Arc;
-
-/// A concurrent fsync of a journal may have to wait for all pending writes on its disk, so more unsynced
-/// data than this would delay commits.
-const MAX_UNSYNCED: u64 = 8 << 20;
 
 #[derive(Debug)]
 pub(crate) struct Appender {
     file: Arc<dyn File>,
     len: u64,
-    synced: u64,
+    writer: PacedWriter,
 }
 
 impl Appender {
     /// Empties the file.
     pub(crate) fn new(file: Box<dyn File>) -> io::Result<Appender> {
         file.set_len(0)?;
-        Ok(Appender { file: file.into(), len: 0, synced: 0 })
+        Ok(Appender { file: file.into(), len: 0, writer: PacedWriter::default() })
     }
 
     pub(crate) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.file.write_at(self.len, bytes)?;
+        self.writer.write_at(&*self.file, self.len, bytes)?;
         self.len += bytes.len() as u64;
-        if self.len - self.synced >= MAX_UNSYNCED {
-            self.file.sync()?;
-            self.synced = self.len;
-        }
         Ok(())
     }
 
     pub(crate) fn is_synced(&self) -> bool {
-        self.synced == self.len
+        self.writer.is_synced()
     }
 
     pub(crate) fn file(&self) -> &dyn File {

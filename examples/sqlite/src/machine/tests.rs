@@ -97,7 +97,6 @@ fn command(index: u64, statements: &Value) -> (Request, At) {
     (request, At::new(index, Duration::from_millis(86_400_250)))
 }
 
-/// Only macOS acts on this setting, but SQLite reports it everywhere.
 #[test]
 fn pages_reach_the_database_before_a_sync() {
     let mut replica = Replica::new();
@@ -113,6 +112,7 @@ fn pages_reach_the_database_before_a_sync() {
     }
 }
 
+/// Only macOS acts on this setting, but SQLite reports it everywhere.
 #[test]
 fn connections_that_run_checkpoints_flush_the_cache_of_the_drive() {
     let mut replica = Replica::new();
