@@ -8,22 +8,23 @@ use std::time::Duration;
 
 /// The minimum delay between two snapshots to the same follower.
 const RETRY: Duration = Duration::from_secs(3);
-/// How long a follower declines snapshots after a failure, such as a full disk.
+/// How long a follower declines the snapshots of a leader after one has failed, for example on a full disk.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 #[derive(Debug)]
 pub(crate) struct Transfers {
     /// The last receiver with each disk, and when it may be sent its next snapshot.
     next: SortedMap<DiskId, (NodeId, Duration)>,
-    /// When this node accepts the next snapshot.
-    accepts_at: Duration,
+    /// The sender of the last snapshot that has failed, and when this node accepts its next one. Other senders
+    /// need not wait, because the cause may have been the end of that sender.
+    declined: Option<(DiskId, Duration)>,
     backoff: Backoff,
     failure: Option<String>,
 }
 
 impl Default for Transfers {
     fn default() -> Transfers {
-        Transfers { next: SortedMap::new(), accepts_at: Duration::ZERO, backoff: BACKOFF, failure: None }
+        Transfers { next: SortedMap::new(), declined: None, backoff: BACKOFF, failure: None }
     }
 }
 
@@ -48,9 +49,9 @@ impl Transfers {
         self.failure.as_deref()
     }
 
-    /// Returns false if a snapshot has failed too recently.
-    pub(crate) fn may_receive(&self, now: Duration) -> bool {
-        now >= self.accepts_at
+    /// Returns false if a snapshot of this sender has failed too recently.
+    pub(crate) fn may_receive(&self, from: DiskId, now: Duration) -> bool {
+        self.declined.is_none_or(|(sender, until)| sender != from || now >= until)
     }
 
     pub(crate) fn finish_receiving(&mut self) {
@@ -58,8 +59,8 @@ impl Transfers {
         self.failure = None;
     }
 
-    pub(crate) fn fail_receiving(&mut self, why: String, now: Duration) {
+    pub(crate) fn fail_receiving(&mut self, from: DiskId, why: String, now: Duration) {
         self.failure = Some(why);
-        self.accepts_at = now + self.backoff.next_delay();
+        self.declined = Some((from, now + self.backoff.next_delay()));
     }
 }

@@ -33,8 +33,10 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::snapshot";
 
-/// How often a received snapshot checks whether the compaction that it waits for has finished.
-const COMPACTION_POLL: Duration = Duration::from_millis(50);
+/// How often a snapshot checks whether the compaction or the other snapshot that it waits for has ended.
+const POLL: Duration = Duration::from_millis(50);
+/// How long an offer waits for another snapshot to fail, before it is declined.
+const OFFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Opens a channel for a snapshot with a state machine. The values of its parts follow in pieces, and the
 /// follower closes the channel once it has handled the snapshot.
@@ -71,15 +73,10 @@ impl Server {
         if member.replica.store_id() != offer.packet.store_id {
             return;
         }
-        let common = &mut self.common;
-        if common.machine.receiving.is_set() {
-            common.resumptions.on_other_offer();
-        } else if member.transfers.may_receive(cx.now())
-            && !member.is_journal_full()
-            && !common.replacement.is_checking()
-        {
-            let inbound = Inbound::new(channel, member.epoch.watch(), &mut common.resumptions);
-            member.receive_snapshot(offer, inbound, common, cx);
+        if self.common.machine.receiving.is_set() {
+            member.hold_offer(offer, channel, cx.now() + OFFER_TIMEOUT, &mut self.common, cx);
+        } else {
+            member.consider_offer(offer, channel, &mut self.common, cx);
         }
     }
 
@@ -136,6 +133,42 @@ impl Member {
         });
     }
 
+    /// Keeps an offer while another snapshot arrives, in case that one fails.
+    ///
+    /// It does if its sender has died. The offer then comes from the next leader, which may need this node
+    /// for its quorum, and would pause for seconds after a refusal.
+    fn hold_offer(
+        &self,
+        offer: SnapshotOffer,
+        channel: ReceivingChannel,
+        deadline: Duration,
+        common: &mut Common,
+        cx: &Cx,
+    ) {
+        common.resumptions.on_other_offer();
+        self.then(cx, cx.sleep(POLL), move |member, common, cx, ()| {
+            if common.machine.receiving.is_set() {
+                if cx.now() < deadline {
+                    member.hold_offer(offer, channel, deadline, common, cx);
+                }
+            } else if member.transfers.failure().is_some() {
+                member.consider_offer(offer, channel, common, cx);
+            }
+            Ok(())
+        });
+    }
+
+    /// Accepts an offer if this node can store a snapshot. Dropping the channel declines it.
+    fn consider_offer(&self, offer: SnapshotOffer, channel: ReceivingChannel, common: &mut Common, cx: &Cx) {
+        if self.transfers.may_receive(offer.packet.from, cx.now())
+            && !self.is_journal_full()
+            && !common.replacement.is_checking()
+        {
+            let inbound = Inbound::new(channel, self.epoch.watch(), &mut common.resumptions);
+            self.receive_snapshot(offer, inbound, common, cx);
+        }
+    }
+
     /// Receives a snapshot with a state machine.
     fn receive_snapshot(&self, offer: SnapshotOffer, channel: Inbound, common: &mut Common, cx: &Cx) {
         let SnapshotOffer { packet, parts } = offer;
@@ -161,16 +194,16 @@ impl Member {
                         cx,
                     );
                 }
-                Err(why) => member.abandon_snapshot(why, cx),
+                Err(why) => member.abandon_snapshot(packet.from, why, cx),
             }
             Ok(())
         });
     }
 
-    fn abandon_snapshot(&mut self, why: String, cx: &Cx) {
+    fn abandon_snapshot(&mut self, from: DiskId, why: String, cx: &Cx) {
         let text = format!("cannot receive a snapshot, waiting for another: {why}");
         warn_throttled(cx, LOG_TARGET, "receive", text);
-        self.transfers.fail_receiving(why, cx.now());
+        self.transfers.fail_receiving(from, why, cx.now());
     }
 
     /// Decodes a snapshot on another thread.
@@ -179,7 +212,7 @@ impl Member {
     /// node would hold three decoded states: the running one, the compaction's and the snapshot's.
     fn decode_snapshot(&self, mut received: ReceivedSnapshot, common: &Common, cx: &Cx) {
         if common.machine.is_compacting() {
-            return self.then(cx, cx.sleep(COMPACTION_POLL), |member, common, cx, ()| {
+            return self.then(cx, cx.sleep(POLL), |member, common, cx, ()| {
                 member.decode_snapshot(received, common, cx);
                 Ok(())
             });
@@ -197,8 +230,8 @@ impl Member {
         let decoded = unblock_disk(cx, move || thread.run(encoded, decode));
         self.then(cx, decoded, move |member, common, cx, (loaded, received)| {
             if common.machine.scratch.read_errors() > read_errors {
+                member.abandon_snapshot(received.packet.from, "its scratch file cannot be read".into(), cx);
                 discard(cx, (loaded, received));
-                member.abandon_snapshot("its scratch file cannot be read".into(), cx);
                 return Ok(());
             }
             member.await_image(received, loaded.map_err(Fault::Halt)?, common, cx)
@@ -218,7 +251,7 @@ impl Member {
         host.receive_image(self, incoming, directory, replacement, cx, |member, common, cx, installed| {
             match installed {
                 Ok(()) => member.deliver_snapshot(received, loaded, common, cx)?,
-                Err(why) => member.abandon_snapshot(why, cx),
+                Err(why) => member.abandon_snapshot(received.packet.from, why, cx),
             }
             Ok(())
         })

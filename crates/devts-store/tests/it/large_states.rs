@@ -113,6 +113,54 @@ fn large_snapshot_is_sent_only_once_under_continuous_writes() {
     });
 }
 
+/// Interrupts a snapshot with a fault of the leader, and expects a write to succeed within `limit`. The next
+/// leader needs the follower for its quorum, so no write succeeds until its own snapshot has arrived.
+fn lose_leader_during_snapshot(fault: fn(MachineId) -> Fault, limit: Duration) {
+    seeds(2).check(|sim: &mut Sim<Store<Book>>| {
+        replaceable(sim);
+        completes_within(sim, 90, async move |run: Run<Store<Book>>| -> Result {
+            store_on(&run, 0).apply((0, page(0))).await?;
+            let at = leader(&run).await;
+            let lagging = (at + 1) % 3;
+            run.kill(lagging);
+            for number in (0..5).cycle().take(30) {
+                store_on(&run, at).apply((number, page(number))).await?;
+                run.sleep(SECOND / 2).await;
+            }
+            logs::capture();
+            let from = MachineId(at).into();
+            let to = MachineId(lagging).into();
+            let latency = Duration::from_millis(1);
+            let jitter = Duration::ZERO;
+            run.apply(&Fault::Slow { from, to, both: true, latency, jitter, rate: Some(1 << 20) })?;
+            run.start(lagging);
+            while logs::count("sending the state of `book`") == 0 {
+                run.sleep(SECOND / 100).await;
+            }
+            run.sleep(SECOND).await;
+            run.apply(&fault(MachineId(at)))?;
+            let lost_at = run.now();
+            store_on(&run, (at + 2) % 3).apply((0, page(0))).await?;
+            let outage = run.now() - lost_at;
+            assert!(outage < limit, "the write has waited for {outage:?}");
+            assert_eq!(logs::count("sending the state of `book`"), 2, "no offer may be declined");
+            Ok(())
+        });
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn next_snapshot_is_accepted_at_once_after_the_leader_is_killed() {
+    lose_leader_during_snapshot(Fault::kill, 2 * SECOND);
+}
+
+#[test]
+#[ignore = "slow"]
+fn next_snapshot_is_accepted_at_once_after_the_leader_loses_power() {
+    lose_leader_during_snapshot(Fault::power_off, 5 * SECOND);
+}
+
 /// A large snapshot is written as a checkpoint instead of a record. Whatever interrupts that write, the
 /// follower must have the snapshot on its own disk in the end.
 #[test]
