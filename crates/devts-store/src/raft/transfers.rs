@@ -8,16 +8,16 @@ use std::time::Duration;
 
 /// The minimum delay between two snapshots to the same follower.
 const RETRY: Duration = Duration::from_secs(3);
-/// How long a follower declines the snapshots of a leader after one has failed, for example on a full disk.
+/// How long a follower declines snapshots after a failure, such as a full disk.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 #[derive(Debug)]
 pub(crate) struct Transfers {
     /// The last receiver with each disk, and when it may be sent its next snapshot.
     next: SortedMap<DiskId, (NodeId, Duration)>,
-    /// The sender of the last snapshot that has failed, and when this node accepts its next one. Other senders
-    /// need not wait, because the cause may have been the end of that sender.
-    declined: Option<(DiskId, Duration)>,
+    /// The term of the last snapshot that has failed, and until when this node declines others of that term.
+    /// The leader of a later term need not wait, because its predecessor may have died during the transfer.
+    declined: Option<(u64, Duration)>,
     backoff: Backoff,
     failure: Option<String>,
 }
@@ -49,9 +49,9 @@ impl Transfers {
         self.failure.as_deref()
     }
 
-    /// Returns false if a snapshot of this sender has failed too recently.
-    pub(crate) fn may_receive(&self, from: DiskId, now: Duration) -> bool {
-        self.declined.is_none_or(|(sender, until)| sender != from || now >= until)
+    /// Returns false if a snapshot of this term, or of a later one, has failed too recently.
+    pub(crate) fn may_receive(&self, term: u64, now: Duration) -> bool {
+        self.declined.is_none_or(|(failed_term, until)| term > failed_term || now >= until)
     }
 
     pub(crate) fn finish_receiving(&mut self) {
@@ -59,8 +59,22 @@ impl Transfers {
         self.failure = None;
     }
 
-    pub(crate) fn fail_receiving(&mut self, from: DiskId, why: String, now: Duration) {
+    pub(crate) fn fail_receiving(&mut self, term: u64, why: String, now: Duration) {
         self.failure = Some(why);
-        self.declined = Some((from, now + self.backoff.next_delay()));
+        self.declined = Some((term, now + self.backoff.next_delay()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A node that repairs its files requests a snapshot from each peer in turn, all in the same term.
+    #[test]
+    fn failure_delays_all_snapshots_except_those_of_a_later_term() {
+        let mut transfers = Transfers::default();
+        transfers.fail_receiving(5, "the disk is full".into(), Duration::ZERO);
+        assert_eq!([4, 5, 6].map(|term| transfers.may_receive(term, Duration::ZERO)), [false, false, true]);
+        assert!(transfers.may_receive(5, Duration::from_secs(1)));
     }
 }

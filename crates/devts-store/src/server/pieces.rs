@@ -200,17 +200,26 @@ enum Signal {
     OtherOffer,
 }
 
-/// The sender of the incoming transfer, if any, and the channel that signals the receiving task.
+/// Signals the task that receives the incoming transfer, if there is one.
 #[derive(Debug, Default)]
-pub(super) struct Resumptions(Option<(NodeId, mpsc::Sender<Signal>)>);
+pub(super) struct Resumptions(Option<Signalling>);
+
+/// Each `mpsc::Sender` has a slot of its own in the queue, so offers cannot displace a resumption.
+#[derive(Debug)]
+struct Signalling {
+    /// The node that sends the transfer.
+    from: NodeId,
+    resumptions: mpsc::Sender<Signal>,
+    offers: mpsc::Sender<Signal>,
+}
 
 impl Resumptions {
     pub(super) fn on_resume(&mut self, channel: ReceivingChannel) {
         let sender = channel.peer();
         let signal = Signal::Resumed(channel);
         let refused = match &mut self.0 {
-            Some((from, signals)) if *from == sender => {
-                signals.try_send(signal).map_err(|full| full.into_inner())
+            Some(Signalling { from, resumptions, .. }) if *from == sender => {
+                resumptions.try_send(signal).map_err(|full| full.into_inner())
             }
             _ => Err(signal),
         };
@@ -220,8 +229,8 @@ impl Resumptions {
     }
 
     pub(super) fn on_other_offer(&mut self) {
-        if let Some((_, signals)) = &mut self.0 {
-            _ = signals.try_send(Signal::OtherOffer);
+        if let Some(Signalling { offers, .. }) = &mut self.0 {
+            _ = offers.try_send(Signal::OtherOffer);
         }
     }
 }
@@ -249,8 +258,8 @@ impl Inbound {
         resumptions: &mut Resumptions,
     ) -> Inbound {
         let sender = channel.peer();
-        let (signalling, signals) = mpsc::channel(1);
-        resumptions.0 = Some((sender, signalling));
+        let (offers, signals) = mpsc::channel(1);
+        resumptions.0 = Some(Signalling { from: sender, resumptions: offers.clone(), offers });
         let reader = Reader { channel: Some(channel), signals, received: Received::default() };
         Inbound { sender, epoch, reader: Mutex::new(reader) }
     }

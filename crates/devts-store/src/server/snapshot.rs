@@ -133,10 +133,12 @@ impl Member {
         });
     }
 
-    /// Keeps an offer while another snapshot arrives, in case that one fails.
+    /// Keeps an offer while another snapshot is being received, and considers it if that transfer fails.
+    /// After a transfer that succeeds, the offer is probably obsolete.
     ///
-    /// It does if its sender has died. The offer then comes from the next leader, which may need this node
-    /// for its quorum, and would pause for seconds after a refusal.
+    /// If the sender has died, the offer comes from the next leader, which may need this node for its quorum
+    /// and would pause for seconds after a refusal. Each poll aborts the transfer if its stream is broken,
+    /// because this node may notice the death only after the election.
     fn hold_offer(
         &self,
         offer: SnapshotOffer,
@@ -160,7 +162,7 @@ impl Member {
 
     /// Accepts an offer if this node can store a snapshot. Dropping the channel declines it.
     fn consider_offer(&self, offer: SnapshotOffer, channel: ReceivingChannel, common: &mut Common, cx: &Cx) {
-        if self.transfers.may_receive(offer.packet.from, cx.now())
+        if self.transfers.may_receive(offer.packet.term, cx.now())
             && !self.is_journal_full()
             && !common.replacement.is_checking()
         {
@@ -194,16 +196,16 @@ impl Member {
                         cx,
                     );
                 }
-                Err(why) => member.abandon_snapshot(packet.from, why, cx),
+                Err(why) => member.abandon_snapshot(packet.term, why, cx),
             }
             Ok(())
         });
     }
 
-    fn abandon_snapshot(&mut self, from: DiskId, why: String, cx: &Cx) {
+    fn abandon_snapshot(&mut self, term: u64, why: String, cx: &Cx) {
         let text = format!("cannot receive a snapshot, waiting for another: {why}");
         warn_throttled(cx, LOG_TARGET, "receive", text);
-        self.transfers.fail_receiving(from, why, cx.now());
+        self.transfers.fail_receiving(term, why, cx.now());
     }
 
     /// Decodes a snapshot on another thread.
@@ -230,7 +232,7 @@ impl Member {
         let decoded = unblock_disk(cx, move || thread.run(encoded, decode));
         self.then(cx, decoded, move |member, common, cx, (loaded, received)| {
             if common.machine.scratch.read_errors() > read_errors {
-                member.abandon_snapshot(received.packet.from, "its scratch file cannot be read".into(), cx);
+                member.abandon_snapshot(received.packet.term, "its scratch file cannot be read".into(), cx);
                 discard(cx, (loaded, received));
                 return Ok(());
             }
@@ -251,7 +253,7 @@ impl Member {
         host.receive_image(self, incoming, directory, replacement, cx, |member, common, cx, installed| {
             match installed {
                 Ok(()) => member.deliver_snapshot(received, loaded, common, cx)?,
-                Err(why) => member.abandon_snapshot(received.packet.from, why, cx),
+                Err(why) => member.abandon_snapshot(received.packet.term, why, cx),
             }
             Ok(())
         })
