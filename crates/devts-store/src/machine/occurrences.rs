@@ -5,6 +5,7 @@ use super::field_set::FieldSet;
 use super::filter::Field;
 use crate::storage::blob::Blob;
 use devts_proto::sorted::SortedMap;
+use hashbrown::HashTable;
 use std::cell::RefCell;
 
 /// The fields that occur in a state, by [`Field::owner`]. Two structs can have the same name for a field, and
@@ -41,17 +42,42 @@ pub(super) fn decode_with_fields(
         hides(field)
     };
     // A large state has millions of occurrences of a few fields, and comparing their names each time would
-    // take as long as decoding them. The names of a known field are static, so their addresses identify it.
-    let decisions = RefCell::new(SortedMap::default());
+    // take as long as decoding them.
+    let decisions = RefCell::new(HashTable::<(FieldId, bool)>::new());
     let decide_once = |field: Field<'_>| {
         if !field.is_known {
             return decide(field);
         }
-        let addresses = (address(field.name), address(field.parent), address(field.owner));
-        *decisions.borrow_mut().entry(addresses).or_insert_with(|| decide(field))
+        let id = FieldId::of(field);
+        let mut decisions = decisions.borrow_mut();
+        if let Some(&(_, is_hidden)) = decisions.find(id.hash(), |(other, _)| *other == id) {
+            return is_hidden;
+        }
+        let is_hidden = decide(field);
+        decisions.insert_unique(id.hash(), (id, is_hidden), |(id, _)| id.hash());
+        is_hidden
     };
     let state = (machine_type.decode)(encoding, &decide_once)?;
     Ok((state, present.into_inner()))
+}
+
+/// Identifies a known field by the addresses of its names, which are static.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct FieldId {
+    name: (usize, usize),
+    parent: (usize, usize),
+    owner: (usize, usize),
+}
+
+impl FieldId {
+    fn of(field: Field<'_>) -> FieldId {
+        FieldId { name: address(field.name), parent: address(field.parent), owner: address(field.owner) }
+    }
+
+    /// Fibonacci hashing. The input cannot choose the addresses, so it cannot cause collisions.
+    fn hash(self) -> u64 {
+        ((self.name.0 ^ self.parent.0) as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    }
 }
 
 /// The length is part of the address, because one static string can be the start of another.
