@@ -12,10 +12,8 @@ use std::time::Duration;
 
 /// The minimum size of the stored commands that justifies a compaction.
 const MIN_COMMAND_BYTES: usize = 1 << 20;
-/// The size of the commands at which a state is compacted, as a multiple of the state's size. The cost of a
-/// compaction is proportional to the state, so this fixes its cost per command. It also bounds checkpoints,
-/// snapshots and the replay after a restart, which contain those commands.
-const COMMANDS_PER_STATE: usize = 1;
+/// The size up to which commands may take twice as much space as their state. See [`preferred_limit`].
+const CHEAP_COMMAND_BYTES: usize = 16 << 20;
 /// The pause before a compaction that the size of the commands does not call for, as a multiple of the
 /// duration of the previous one: after a failure, and on a nearly full volume.
 const REST_FACTOR: u32 = 9;
@@ -68,6 +66,15 @@ pub(crate) struct Compaction {
 /// Returns the period of the [samples](super::samples) of this state.
 pub(crate) fn period(encoded: &EncodedMachine) -> Duration {
     MIN_PERIOD * (1 << (encoded.state_len() / LARGE_STATE).max(1).ilog2())
+}
+
+/// Returns the size of the commands at which a state of `len` bytes is compacted, far from its size limit.
+///
+/// The cost of a compaction is proportional to the state, so a ratio fixes its cost per command. But
+/// checkpoints, snapshots and the replay after a restart contain those commands. A large state therefore gets
+/// its own size, and only a small one twice that.
+fn preferred_limit(len: usize) -> usize {
+    len.saturating_mul(2).min(CHEAP_COMMAND_BYTES).max(len)
 }
 
 /// Returns the encoded size of the running state, if each command has added its own length.
@@ -232,7 +239,7 @@ impl Compaction {
         // A command can add more than its length, and others arrive during the compaction, so the commands
         // normally get half of the headroom. To keep compactions apart, a large state gets up to all of it.
         let share_of_headroom = (len / 2).clamp(headroom / 2, headroom);
-        len.saturating_mul(COMMANDS_PER_STATE).min(share_of_headroom).max(MIN_COMMAND_BYTES)
+        preferred_limit(len).min(share_of_headroom).max(MIN_COMMAND_BYTES)
     }
 }
 
@@ -264,10 +271,10 @@ mod tests {
     }
 
     #[test]
-    fn compaction_is_due_once_the_commands_are_as_large_as_the_state() {
+    fn compaction_is_due_at_the_size_of_a_large_state_and_at_twice_that_of_a_small_one() {
         for millis in [100, 60_000] {
             let due = |state_mib| fill_until_due(&schedule(256), state_mib, millis).last();
-            assert_eq!([0, 2, 11, 20, 50].map(due), [1, 2, 11, 20, 50]);
+            assert_eq!([0, 2, 11, 20, 50].map(due), [1, 4, 16, 20, 50]);
         }
     }
 
