@@ -133,7 +133,7 @@ spec:
             secretName: store-keys
         - name: data
           emptyDir:
-            sizeLimit: 4Gi # three checkpoints of the map, and nine times the queues and streams, at their default capacities
+            sizeLimit: 4Gi # three checkpoints of the map, and ten times the queues and streams, at their default capacities
 ---
 # Evict one pod at a time when hosts are drained, so that the store keeps its quorum.
 apiVersion: policy/v1

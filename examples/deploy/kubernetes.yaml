@@ -130,7 +130,7 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests:
-            storage: 4Gi # three checkpoints of the map, and nine times the queues and streams, at their default capacities
+            storage: 4Gi # three checkpoints of the map, and ten times the queues and streams, at their default capacities
 ---
 # Evict one pod at a time when hosts are drained, so that the store keeps its quorum.
 apiVersion: policy/v1

@@ -143,7 +143,8 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// to add its own length. So the state can overshoot, and a command that adds much more than its length
     /// must check the size itself.
     ///
-    /// A node needs memory for two copies of the state, and disk space for nine times its encoded size.
+    /// A node needs memory for two copies of the state, and disk space for ten times its encoded size.
+    /// Commands pile up while the processors are saturated, which can raise that to 17 times.
     ///
     /// A backup that is uploaded for a restore can have twice this size, plus 64 MiB.
     ///
@@ -156,7 +157,7 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     ///
     /// The allocator of glibc keeps freed memory in a separate arena for each thread, so it can retain a
     /// state that a snapshot has replaced. Either start the process with `MALLOC_ARENA_MAX=1`, which makes
-    /// threads contend for one arena, or allow three times the in-memory size.
+    /// threads contend for one arena, or allow four times the in-memory size.
     ///
     /// # The retained log
     ///
