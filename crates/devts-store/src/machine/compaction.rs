@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// The minimum size of the stored commands that justifies a compaction.
 const MIN_COMMAND_BYTES: usize = 1 << 20;
-/// The size up to which commands may take twice as much space as their state. See [`preferred_limit`].
+/// A size of the stored commands that hardly slows down a checkpoint, a snapshot or a restart.
 const CHEAP_COMMAND_BYTES: usize = 16 << 20;
 /// The pause before a compaction that the size of the commands does not call for, as a multiple of the
 /// duration of the previous one: after a failure, and on a nearly full volume.
@@ -71,8 +71,8 @@ pub(crate) fn period(encoded: &EncodedMachine) -> Duration {
 /// Returns the size of the commands at which a state of `len` bytes is compacted, far from its size limit.
 ///
 /// The cost of a compaction is proportional to the state, so a ratio fixes its cost per command. But
-/// checkpoints, snapshots and the replay after a restart contain those commands. A large state therefore gets
-/// its own size, and only a small one twice that.
+/// checkpoints, snapshots and the replay after a restart contain those commands. So they may always reach the
+/// size of the state, but twice that size only up to [`CHEAP_COMMAND_BYTES`].
 fn preferred_limit(len: usize) -> usize {
     len.saturating_mul(2).min(CHEAP_COMMAND_BYTES).max(len)
 }

@@ -144,7 +144,7 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// must check the size itself.
     ///
     /// A node needs memory for two copies of the state, and disk space for ten times its encoded size.
-    /// Commands pile up while the processors are saturated, which can raise that to 17 times.
+    /// Allow 17 times for a `HashMap` at full load, whose slower compactions let commands pile up.
     ///
     /// A backup that is uploaded for a restore can have twice this size, plus 64 MiB.
     ///

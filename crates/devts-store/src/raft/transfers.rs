@@ -15,7 +15,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 pub(crate) struct Transfers {
     /// The last receiver with each disk, and when it may be sent its next snapshot.
     next: SortedMap<DiskId, (NodeId, Duration)>,
-    /// The term of the last snapshot that has failed, and until when this node declines others of that term.
+    /// The term of the last snapshot that has failed, and until when offers up to that term are declined.
     /// The leader of a later term need not wait, because its predecessor may have died during the transfer.
     declined: Option<(u64, Duration)>,
     backoff: Backoff,

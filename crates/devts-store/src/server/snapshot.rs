@@ -137,8 +137,8 @@ impl Member {
     /// After a transfer that succeeds, the offer is probably obsolete.
     ///
     /// If the sender has died, the offer comes from the next leader, which may need this node for its quorum
-    /// and would pause for seconds after a refusal. Each poll aborts the transfer if its stream is broken,
-    /// because this node may notice the death only after the election.
+    /// and would pause for seconds after a refusal. The signal that aborts a broken stream is repeated at
+    /// each poll, because this node may notice the break only after the offer has arrived.
     fn hold_offer(
         &self,
         offer: SnapshotOffer,
