@@ -213,7 +213,8 @@ fn first_command_after_a_restart_gets_its_reply_although_the_node_is_far_behind(
         with_hosts(seed, async |_, hosts| {
             logs::capture();
             let ledgers = start_all::<Ledger>(&hosts[..3]).await?;
-            grow(&ledgers[0], 1).await?;
+            // Nodes retain their Raft log on disk once a compaction has measured more than 4 MiB.
+            grow(&ledgers[0], if needs_snapshot { 1 } else { 8 }).await?;
             let absent = (leader(&ledgers).await + 1) % 3;
             ledgers[absent].node().stop().await?;
             for _ in 0..6 {
