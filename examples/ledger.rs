@@ -1,6 +1,6 @@
 //! `ledger ADDRESS DIRECTORY SEEDS`: a replicated list of lines that each of three nodes persists on disk.
 //!
-//! `ledger-crashes` in `crates/devts-rigs` is a client for this node. It appends lines while it kills the
+//! `ledger-crashes` in `crates/dev/devts-rigs` is a client for this node. It appends lines while it kills the
 //! nodes.
 
 use devts::{Context, Event, Node, Process, Result};

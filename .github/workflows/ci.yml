@@ -17,7 +17,7 @@ jobs:
       # Any other compiler would skip the instruction counts and the expected compiler errors.
       - name: install the Rust version of the instruction counts
         run: |
-          version=$(awk '$1 == "rustc" { print $2 }' crates/devts-instructions/src/kept.md)
+          version=$(awk '$1 == "rustc" { print $2 }' crates/dev/devts-instructions/src/kept.md)
           rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
           echo "RUSTUP_TOOLCHAIN=$version" >> "$GITHUB_ENV"
       - run: bash .ci/run

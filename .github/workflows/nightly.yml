@@ -85,14 +85,14 @@ jobs:
       - run: cargo install --locked cargo-fuzz
       - name: each target for two minutes
         run: |
-          for target in $(cargo +nightly fuzz list); do
-            cargo +nightly fuzz run -s none "$target" -- -max_total_time=120 -timeout=25
+          for target in $(cargo +nightly fuzz list --fuzz-dir crates/dev/fuzz); do
+            cargo +nightly fuzz run --fuzz-dir crates/dev/fuzz -s none "$target" -- -max_total_time=120 -timeout=25
           done
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
           name: inputs
-          path: fuzz/artifacts
+          path: crates/dev/fuzz/artifacts
   dependencies:
     runs-on: ubuntu-latest
     timeout-minutes: 30

@@ -1,4 +1,4 @@
-//! Checks that the comparison of the demonstration can fail. `crates/devts-system-tests` runs the
+//! Checks that the comparison of the demonstration can fail. `crates/dev/devts-system-tests` runs the
 //! demonstration.
 
 #[path = "../src/comparison.rs"]

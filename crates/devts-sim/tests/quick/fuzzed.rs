@@ -1,4 +1,4 @@
-//! Implements the `plans` fuzz target in `fuzz/`, and keeps regression inputs for it.
+//! Implements the `plans` fuzz target in `crates/dev/fuzz`, and keeps regression inputs for it.
 #![allow(unreachable_pub, reason = "the fuzz target is in another crate")]
 #![expect(deprecated, reason = "`Story::parse` is still public")]
 

@@ -1,4 +1,4 @@
-//! The body of the fuzz target `files` in `fuzz/`, and regression inputs on which it once failed.
+//! The body of the fuzz target `files` in `crates/dev/fuzz`, and regression inputs on which it once failed.
 #![allow(unreachable_pub, reason = "the fuzz target is in another crate")]
 
 use devts::security::Keyring;

@@ -1,5 +1,0 @@
-//! Provides `session::pair` at the module path that the shared fuzz code expects.
-
-#[allow(dead_code, reason = "the rest is used by the session tests")]
-#[path = "../../crates/devts-proto/tests/common/pair.rs"]
-pub mod pair;
