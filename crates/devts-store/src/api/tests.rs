@@ -5,7 +5,7 @@ use super::node::Store;
 use crate::machine::check::Check;
 use crate::machine::envelope::Envelope;
 use crate::machine::{At, Machine};
-use crate::server::machine::commands::CommandBatch;
+use crate::server::proposals::commands::CommandBatch;
 use crate::storage::proposal::{Command, Proposal};
 use crate::storage::record::{Configuration, DurableState, Entry, Record};
 use devts::Context;

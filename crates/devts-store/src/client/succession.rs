@@ -1,8 +1,8 @@
-//! Makes this node the leader. [`server::succession`](crate::server::succession) has the protocol.
+//! Makes this node the leader. [`server::succession`](crate::server::leadership::succession) has the protocol.
 
 use super::{Client, RETRY};
 use crate::error::StoreError;
-use crate::server::succession::Attempt;
+use crate::server::leadership::succession::Attempt;
 use futures_util::future::BoxFuture;
 
 impl Client {

@@ -16,7 +16,7 @@ mod serving;
 use crate::compat::frozen_texts;
 use crate::error::StoreError;
 use crate::id::store_id;
-use crate::server::restore::survey::SurveyRequest;
+use crate::server::life_cycle::restore::survey::SurveyRequest;
 use crate::status::StatusRequest;
 use crate::storage::map::Versioned;
 use crate::support::remote::{self, RETRY_DELAY, RemoteChanges};

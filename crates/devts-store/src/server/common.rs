@@ -1,18 +1,18 @@
 //! `Common`: the state of a server that lasts for as long as its node runs.
 
-use super::availability::Shortfall;
 use super::context::Cx;
+use super::health::availability::Shortfall;
+use super::health::readiness::Readiness;
 use super::host::Host;
-use super::latencies::Latencies;
-use super::leader_feed::LeaderFeed;
-use super::notes::NoteWriter;
+use super::leadership::leader_feed::LeaderFeed;
+use super::life_cycle::notes::NoteWriter;
+use super::life_cycle::restore::downloads::Downloads;
+use super::life_cycle::restore::replace::Replacement;
+use super::life_cycle::shutdown::departure::Departure;
 use super::overlap::Overlap;
-use super::pieces::Resumptions;
-use super::readiness::Readiness;
 use super::reads::Reads;
-use super::restore::downloads::Downloads;
-use super::restore::replace::Replacement;
-use super::shutdown::departure::Departure;
+use super::snapshots::pieces::Resumptions;
+use super::status::latencies::Latencies;
 use crate::disk_machine::transfer::Transfer;
 use crate::lease_state::jobs::ScheduledJobs;
 use crate::lease_state::ownership::Ownership;

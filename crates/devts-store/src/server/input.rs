@@ -3,9 +3,9 @@
 use super::Server;
 use super::common::Common;
 use super::context::Cx;
-use super::leader_feed::Contact;
+use super::leadership::leader_feed::Contact;
+use super::life_cycle::phase::Fault;
 use super::member::Member;
-use super::phase::Fault;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::message::{Body, Packet};
 

@@ -1,23 +1,23 @@
 //! `Member`: the phase in which a node's disk is open and belongs to a store.
 
-use super::abdication::Abdication;
-use super::announcement::Announcement;
 use super::common::Common;
 use super::context::Cx;
-use super::early_checkpoints::EarlyCheckpoints;
-use super::epoch::{Epoch, MemberTurn};
-use super::known::Known;
-use super::leader_feed::Contact;
-use super::machine::timers::Ticker;
+use super::leadership::abdication::Abdication;
+use super::leadership::leader_feed::Contact;
+use super::leadership::succession::Succession;
+use super::life_cycle::epoch::{Epoch, MemberTurn};
+use super::life_cycle::known::Known;
+use super::machine::slices::Slices;
 use super::overlap::Overlap;
+use super::peers::reports::Reports;
 use super::persistence::JournalWrite;
-use super::polled::Polled;
+use super::persistence::early_checkpoints::EarlyCheckpoints;
+use super::persistence::polled::Polled;
+use super::persistence::retention::Retention;
+use super::persistence::volume::Volume;
+use super::proposals::commit_notice::Announcement;
+use super::proposals::timers::Ticker;
 use super::reads::restart::Restart;
-use super::reports::Reports;
-use super::retention::Retention;
-use super::slices::Slices;
-use super::succession::Succession;
-use super::volume::Volume;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::latency::DiskLatency;
 use crate::raft::replica::Replica;

@@ -1,7 +1,7 @@
 //! One attempt to run a user's job, for both cron schedules and job queues.
 //!
 //! An attempt delays a stop of its node from before it starts until its outcome is committed. The voters that
-//! are needed for that commit stay up for as long, in `server/shutdown/standby.rs`.
+//! are needed for that commit stay up for as long, in `server/life_cycle/shutdown/standby.rs`.
 //!
 //! This module uses only the public API of `devts`.
 

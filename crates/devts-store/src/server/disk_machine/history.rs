@@ -14,8 +14,8 @@ use crate::raft::message::{ClientRequest, ClientResponse};
 use crate::raft::replica::Replica;
 use crate::rules::files::match_log;
 use crate::server::context::Cx;
+use crate::server::life_cycle::phase::Fault;
 use crate::server::member::Member;
-use crate::server::phase::Fault;
 
 impl Worker {
     pub(super) fn has_verified_files(&self, replica: &Replica) -> bool {

@@ -9,7 +9,7 @@ use crate::machine::samples::Samples;
 use crate::server::Server;
 use crate::server::common::Directory;
 use crate::server::context::Cx;
-use crate::server::epoch::Turn;
+use crate::server::life_cycle::epoch::Turn;
 use crate::storage::blob::Blob;
 use crate::storage::record::DiskId;
 use crate::support::logging::log_line;

@@ -3,9 +3,9 @@
 use super::Worker;
 use crate::machine::running::RunningMachine;
 use crate::server::context::Cx;
+use crate::server::life_cycle::phase::Fault;
+use crate::server::life_cycle::restore::replace::Replacement;
 use crate::server::member::Member;
-use crate::server::phase::Fault;
-use crate::server::restore::replace::Replacement;
 use std::time::Duration;
 
 /// The interval at which a node repeats a request that its machine depends on.

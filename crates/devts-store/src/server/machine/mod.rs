@@ -1,15 +1,11 @@
-//! How the server drives the state machine: it admits and proposes commands, fires timers, compacts the
-//! stored state, and compares that state with its peers.
+//! How the server drives the state machine: it applies the committed entries, compacts the stored state, and
+//! compares that state with its peers.
 
-mod admission;
-pub(crate) mod commands;
-mod compaction;
-mod confirmation;
+mod apply;
+pub(super) mod compaction;
 pub(super) mod divergence;
 pub(crate) mod polling;
-mod scratch;
 mod skips;
+pub(super) mod slices;
 mod subscribers;
 mod time;
-pub(super) mod timers;
-pub(crate) mod upgrades;

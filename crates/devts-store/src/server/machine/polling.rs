@@ -9,8 +9,8 @@ use crate::rules::health::Measurements;
 use crate::server::Server;
 use crate::server::common::Common;
 use crate::server::context::Cx;
+use crate::server::life_cycle::phase::Fault;
 use crate::server::member::Member;
-use crate::server::phase::Fault;
 use crate::storage::record::DiskId;
 use crate::support::logging::log_line;
 use bytes::Bytes;
@@ -136,7 +136,7 @@ impl MachineInfoRequest {
 
 /// Asks peers whether they can decode these commands, and adds those that can to `confirmed`. Returns the
 /// peers that did not respond, or fails with one that cannot.
-pub(super) async fn confirm(
+pub(in crate::server) async fn confirm(
     node: &Cluster,
     commands: &[Bytes],
     peers: Vec<Life>,

@@ -15,10 +15,10 @@ mod unconfirmed;
 
 use super::Server;
 use super::context::Cx;
-use super::slices::Slices;
 use crate::error::StoreError;
 use crate::raft::lateness::TICK;
 use crate::raft::message::{AttestedRead, ClientRequest, ClientResponse};
+use crate::server::machine::slices::Slices;
 use crate::support::inbox::{Arrivals, Queued};
 use crate::support::lanes::{Lane, Lanes};
 use crate::support::overload::{Excess, Priority, report_refusals};
@@ -31,7 +31,7 @@ use std::fmt;
 use std::time::Duration;
 use unconfirmed::{IndexRequest, Leader, Unconfirmed};
 
-/// The shortest [slice](super::slices) for running reads.
+/// The shortest [slice](crate::server::machine::slices) for running reads.
 const SLICE: Duration = Duration::from_millis(2);
 /// How long a request for a read index waits at least. It also serves reads that are more patient than its
 /// last one.
