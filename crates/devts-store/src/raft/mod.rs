@@ -2,7 +2,7 @@
 
 pub(crate) mod campaign;
 mod convert;
-pub(crate) mod latency;
+
 pub(crate) mod lateness;
 #[cfg(test)]
 mod liveness;

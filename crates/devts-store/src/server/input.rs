@@ -13,7 +13,7 @@ impl Server {
     pub(crate) fn tick(&mut self, cx: &mut Cx) {
         self.common.lateness.on_tick(cx.now());
         if let Some(member) = self.phase.member_mut() {
-            member.latency.observe(cx.now());
+            member.persistence.on_tick(cx.now());
             member.writers.tick();
             member.check_timer(&self.common, cx);
             member.review_health(&mut self.common, cx);
@@ -22,7 +22,7 @@ impl Server {
             member.log_new_leader(cx);
             member.measure_volume(&self.common, cx);
             member.review_supplies(&self.common, cx.now());
-            member.retention.review_horizon(&member.replica);
+            member.persistence.review_horizon(&member.replica);
         }
         self.track_interruption(cx);
         self.review_membership(cx);
@@ -82,7 +82,7 @@ impl Member {
         }
         let throttled = common.host.throttle(packet, &self.replica, cx);
         let Some(packet) = throttled.and_then(|packet| self.admit(packet)) else { return Ok(()) };
-        if self.is_journal_full() && self.replica.is_droppable(&packet) {
+        if self.persistence.is_full() && self.replica.is_droppable(&packet) {
             return Ok(()); // the entries would pile up in memory
         }
         if let Some(old) = self.replica.receive(packet).map_err(|conflict| self.conflict_fault(conflict))? {

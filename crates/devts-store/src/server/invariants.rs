@@ -66,7 +66,10 @@ impl Member {
         assert_ordered(&[("reported term", reported.term), ("term", replica.term())]);
 
         // Followers are sent the retained entries as committed ones of this log.
-        assert_ordered(&[("end of the retained log", self.retention.last_index().unwrap_or(0)), last]);
+        assert_ordered(&[
+            ("end of the retained log", self.persistence.last_retained_index().unwrap_or(0)),
+            last,
+        ]);
 
         // The turn that resumes a backlog also continues it. A later slice would otherwise take the idle time
         // for a delay of the machine.

@@ -8,28 +8,21 @@ use super::leadership::succession::Succession;
 use super::life_cycle::epoch::{Epoch, MemberTurn};
 use super::life_cycle::known::Known;
 use super::machine::slices::Slices;
-use super::overlap::Overlap;
 use super::peers::reports::Reports;
-use super::persistence::JournalWrite;
-use super::persistence::early_checkpoints::EarlyCheckpoints;
-use super::persistence::polled::Polled;
-use super::persistence::retention::Retention;
-use super::persistence::volume::Volume;
+use super::persistence::Persistence;
 use super::proposals::commit_notice::Announcement;
 use super::proposals::timers::Ticker;
 use super::reads::restart::Restart;
 use crate::machine::replay::DecodedMachine;
-use crate::raft::latency::DiskLatency;
 use crate::raft::replica::Replica;
 use crate::raft::timer::ElectionTimer;
 use crate::raft::transfers::Transfers;
 use crate::raft::transit::Transit;
 use crate::raft::voters::Reconfiguration;
 use crate::rules::health::Monitor;
-use crate::storage::journal::{JournalState, SharedJournal};
+use crate::storage::journal::SharedJournal;
 use crate::storage::progress::Remembered;
 use crate::storage::retained::RetainedLog;
-use crate::support::busy::Busy;
 use crate::waiters::writers::Writers;
 use devts::NodeId;
 use devts_proto::sorted::SortedMap;
@@ -45,22 +38,7 @@ pub(super) struct Member {
     pub(super) applying: Slices,
     pub(super) restart: Restart,
 
-    pub(super) journal: SharedJournal,
-    pub(super) journal_state: JournalState,
-    pub(super) journal_write: Polled<JournalWrite>,
-    /// Whether the disk has persisted which store it belongs to.
-    pub(super) has_joined_store: bool,
-    /// Whether a checkpoint is being written. Appends to the write-ahead log continue meanwhile.
-    pub(super) writes_checkpoint: bool,
-    pub(super) latency: DiskLatency,
-    /// When a leader sends new entries during a write.
-    pub(super) replication: Overlap,
-    pub(super) retention: Retention,
-    pub(super) volume: Volume,
-    pub(super) early_checkpoints: EarlyCheckpoints,
-    /// Set while commands are being moved to a scratch file.
-    pub(super) spilling: Busy,
-
+    pub(super) persistence: Persistence,
     pub(super) timer: ElectionTimer,
     pub(super) leader_contact: Option<Contact>,
     pub(super) transit: Transit,
@@ -95,28 +73,18 @@ impl Member {
         origin: Origin,
         remembered: Remembered,
     ) -> Member {
-        let (has_joined_store, reports, retained) = match origin {
-            Origin::Disk(retained) => (true, Reports::of_reopened_disk(&replica, remembered), Some(retained)),
-            Origin::Bootstrap => (false, Reports::of_new_disk(remembered), None),
+        let (reports, retained) = match origin {
+            Origin::Disk(retained) => (Reports::of_reopened_disk(&replica, remembered), Some(retained)),
+            Origin::Bootstrap => (Reports::of_new_disk(remembered), None),
         };
         Member {
             epoch: Epoch::default(),
             state_epoch: Epoch::default(),
             known,
-            retention: Retention::new(retained, &replica),
-            volume: Volume::default(),
-            early_checkpoints: EarlyCheckpoints::new(&replica),
+            persistence: Persistence::new(journal, retained, &replica),
             replica,
             applying: Slices::default(),
             restart: Restart::default(),
-            journal,
-            journal_state: JournalState::Idle,
-            journal_write: Polled::default(),
-            has_joined_store,
-            writes_checkpoint: false,
-            latency: DiskLatency::default(),
-            replication: Overlap::default(),
-            spilling: Busy::default(),
             timer: ElectionTimer::default(),
             leader_contact: None,
             transit: Transit::default(),
@@ -149,10 +117,6 @@ impl Member {
         turn: impl MemberTurn<T>,
     ) {
         cx.then(future, self.epoch.guard_member(turn));
-    }
-
-    pub(super) fn is_journal_full(&self) -> bool {
-        self.journal_state == JournalState::Full
     }
 
     /// Returns whether the Raft log has any entry. It has none right after the node has joined a store.

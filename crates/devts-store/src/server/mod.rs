@@ -4,12 +4,13 @@
 //! disk is in, and of what is [`Common`] to all phases. [`life_cycle`] has every change of the phase. The
 //! other files have one activity each, and the receiver of a method shows what the method can touch:
 //!
-//! * A method of [`Member`] has a replica and an open journal, and cannot change the phase. It returns a
+//! * A method of [`Member`](member::Member) has a replica and an open journal, and cannot change the phase. It returns a
 //!   [`Fault`](phase::Fault) if the phase has to end.
 //! * A method of [`Server`] can run in any phase, so it must check the phase.
 //!
 //! The same goes for the completion of background work. See [`epoch`].
 
+mod advance;
 mod common;
 pub(crate) mod context;
 pub(crate) mod disk_machine;
@@ -49,7 +50,6 @@ use host::Host;
 pub(crate) use invariants::Checked;
 use life_cycle::phase::Phase;
 use life_cycle::restore::downloads::Downloads;
-use member::Member;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -118,7 +118,7 @@ impl Server {
         self.phase.member()?.leader(me)
     }
 
-    /// See [`Member::leads_quorum`].
+    /// See [`Member::leads_quorum`](member::Member::leads_quorum).
     pub(crate) fn leads_quorum(&self, now: Duration, within: Duration) -> bool {
         self.phase.member().is_some_and(|member| member.leads_quorum(&self.common, now, within))
     }
@@ -133,7 +133,8 @@ impl Server {
     }
 
     pub(crate) fn is_disk_full(&self) -> bool {
-        self.phase.member().is_some_and(Member::is_journal_full) || self.common.host.is_disk_full()
+        self.phase.member().is_some_and(|member| member.persistence.is_full())
+            || self.common.host.is_disk_full()
     }
 
     /// Streams the later changes of all keys that start with `prefix`.

@@ -4,7 +4,6 @@ use super::context::Cx;
 use super::member::Member;
 use crate::raft::message::Packet;
 use crate::raft::replica::Packets;
-use crate::storage::journal::JournalState;
 use crate::storage::record::DiskId;
 use crate::support::logging::warn_throttled;
 use devts::errors::SendError;
@@ -16,16 +15,16 @@ impl Member {
     /// Returns whether the disk is full or hung. The node then neither leads nor follows, so that its peers
     /// elect another one.
     pub(super) fn is_silent(&self, now: Duration) -> bool {
-        self.is_journal_full() || self.may_disk_hang(now)
+        self.persistence.is_full() || self.persistence.may_hang(now)
     }
 
     /// Returns whether a leader sends new entries now, instead of gathering them for its next write.
     pub(super) fn should_replicate(&mut self, cx: &Cx) -> bool {
-        if self.journal_state == JournalState::Idle {
+        if self.persistence.is_idle() {
             return true;
         }
         let now = cx.now();
-        !self.is_silent(now) && !self.abdication.is_pausing(now) && self.replication.should_start(cx)
+        !self.is_silent(now) && !self.abdication.is_pausing(now) && self.persistence.should_overlap(cx)
     }
 
     /// Sends the packets that need not wait any longer.
@@ -41,7 +40,7 @@ impl Member {
     /// Sends all packets that are safe to send.
     pub(super) fn flush_packets(&mut self, cx: &mut Cx) {
         if self.replica.has_unsent_entries() {
-            self.replication.on_started(cx.now());
+            self.persistence.on_entries_sent(cx.now());
         }
         let packets = self.replica.take_packets();
         self.send_all(packets, cx);
@@ -50,8 +49,7 @@ impl Member {
     /// Keeps a follower's responses flowing during a slow write. Otherwise slow disks would cause one
     /// election after another.
     pub(super) fn respond_during_write(&mut self, cx: &mut Cx) {
-        if self.journal_state == JournalState::Writing
-            && self.latency.is_response_due(cx.now())
+        if self.persistence.is_response_due(cx.now())
             && let Some((leader, response)) = self.replica.response_during_write()
         {
             self.send(leader, response, cx);

@@ -13,16 +13,6 @@ const STREAMED_LEN: usize = 4 << 20;
 
 pub(crate) type SharedJournal = Arc<Mutex<Journal>>;
 
-/// What an open journal is doing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum JournalState {
-    Idle,
-    /// A write is in progress. Further records wait for it.
-    Writing,
-    /// A write is waiting for free disk space.
-    Full,
-}
-
 /// The contents of one write to the journal.
 #[derive(Debug, Default)]
 pub(crate) struct Records {

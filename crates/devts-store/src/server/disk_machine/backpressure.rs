@@ -59,7 +59,7 @@ impl Worker {
     pub(super) fn timeout_error(&self, member: Option<&Member>) -> StoreError {
         let replica = member.map(|member| &member.replica);
         let is_verified = replica.is_some_and(|replica| self.has_verified_files(replica));
-        if self.is_disk_full() || member.is_some_and(Member::is_journal_full) {
+        if self.is_disk_full() || member.is_some_and(|member| member.persistence.is_full()) {
             StoreError::StorageFull
         } else if is_verified || self.transfer().is_some() {
             StoreError::Busy

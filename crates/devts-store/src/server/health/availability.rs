@@ -47,7 +47,7 @@ impl Member {
             return Availability { problem: Some(problem), ..Availability::default() };
         }
         let present = self.present_without_non_voters();
-        let is_full = self.is_journal_full() || common.host.is_disk_full();
+        let is_full = self.persistence.is_full() || common.host.is_disk_full();
         let can_work = !is_full && common.host.has_state(&self.replica);
         let works = |disk: &DiskId| {
             let is_broken = *disk == self.known.me && !can_work;
@@ -62,7 +62,7 @@ impl Member {
         let problem = self
             .oversized_command(common, cx.now())
             .or_else(|| self.shortfall(working.len(), &broken, &present, cx))
-            .or_else(|| self.volume.problem().map(String::from))
+            .or_else(|| self.persistence.volume().problem().map(String::from))
             .or_else(|| self.misplaced_vote(has_zones, cx));
         // Without a quorum, this node is the stray one, and its shortfall mentions the other store.
         let other_store = self.other_store().filter(|_| working.len() >= quorum);

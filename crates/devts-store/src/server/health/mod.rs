@@ -10,7 +10,6 @@ use crate::raft::quorum::quorum_of;
 use crate::raft::voters::Unwell;
 use crate::rules::health::{Measurements, Observation, POLL_TTL, Peer, Poll};
 use crate::server::peers::consistency::COMPARE_INTERVAL;
-use crate::storage::journal::JournalState;
 use crate::storage::record::DiskId;
 use crate::support::logging::log_line;
 use devts::__private::health::{HANGS_AFTER, State, UNWELL_AFTER, only_reports};
@@ -39,7 +38,7 @@ impl Member {
             applied: common.host.applied_at(Some(&self.replica)).index,
             committed: self.replica.committed().max(self.replica.applied()),
             served: callers.served(),
-            write: self.current_write(),
+            write: self.persistence.current_write(),
             are_callers_waiting: callers.longest_wait(now) >= UNWELL_AFTER || callers.is_overloaded(now),
             has_bulk_writer: callers.bulk_sent_at().is_some_and(|at| now < at + POLL_TTL),
             is_starting: !common.readiness.has_caught_up(),
@@ -53,10 +52,6 @@ impl Member {
         }
     }
 
-    fn current_write(&self) -> Duration {
-        if self.journal_state == JournalState::Writing { self.latency.elapsed() } else { Duration::ZERO }
-    }
-
     fn log_health(&self, before: State, common: &Common, cx: &Cx) {
         let log = |level, text: &str| log_line(cx, level, LOG_TARGET, text);
         let state = self.health.diagnosis();
@@ -68,7 +63,7 @@ impl Member {
         // A transfer and a full disk have log lines of their own.
         let is_explained = common.machine.receiving.is_set()
             || common.host.problem(Some(&self.replica)).is_some()
-            || self.is_journal_full();
+            || self.persistence.is_full();
         let Some(why) = self.why_unwell(common, cx).filter(|_| !is_explained) else { return };
         let consequence = match state {
             _ if self.health.state() != state => ". Nothing follows, because `DEVTS_HEALTH` is `report`",
@@ -153,7 +148,7 @@ impl Member {
 
     /// Returns what this replica has been waiting for, if that takes so long that its calls fail.
     pub(super) fn hang(&self, common: &Common, now: Duration) -> Option<&'static str> {
-        if self.current_write() >= HANGS_AFTER {
+        if self.persistence.current_write() >= HANGS_AFTER {
             Some("a write to the store's disk does not return")
         } else {
             let lags = self.is_machine_behind(common) && self.health.lag(now) >= HANGS_AFTER;
@@ -171,7 +166,7 @@ impl Member {
             State::Failed => "has failed",
         };
         let failure = self.transfers.failure().map(|why| format!("it cannot receive a snapshot: {why}"));
-        let cause = if self.may_disk_hang(cx.now()) {
+        let cause = if self.persistence.may_hang(cx.now()) {
             "a write to its disk does not return"
         } else if self.health.is_slow() {
             "its disk is much slower than theirs"

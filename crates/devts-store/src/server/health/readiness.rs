@@ -103,7 +103,9 @@ impl Server {
         let fixed_text = match self.phase.closure() {
             Some(Closure::Failed) => Some("the store's disk has failed"),
             Some(Closure::Halted) => Some("the store is stopping after an error; see the log"),
-            _ if member.is_some_and(Member::is_journal_full) => Some("the store's disk is full"),
+            _ if member.is_some_and(|member| member.persistence.is_full()) => {
+                Some("the store's disk is full")
+            }
             _ if self.is_superseded() => {
                 Some("its store is superseded by another one in the cluster; see the log")
             }
@@ -175,7 +177,7 @@ impl Server {
             // A slow command delays all nodes, so it must not take them out of the load balancer.
             hang.into()
         } else if readiness.has_caught_up {
-            member?.volume.problem()?.into()
+            member?.persistence.volume().problem()?.into()
         } else if self.phase.closure() == Some(Closure::Restoring) {
             "the store is being restored".into()
         } else if self.phase.known().rollback.is_abstaining() {

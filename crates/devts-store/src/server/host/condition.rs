@@ -11,7 +11,7 @@ use crate::raft::replica::Replica;
 use crate::server::context::Cx;
 use crate::server::disk_machine::Worker;
 use crate::server::member::Member;
-use crate::server::persistence::retention::Limits;
+use crate::server::persistence::limits::Limits;
 use crate::server::status::usage::report_machine_usage;
 use devts::__private::health::MAX_LAG;
 use std::time::Duration;

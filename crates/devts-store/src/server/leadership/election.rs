@@ -5,7 +5,6 @@ use crate::raft::timer::{ELECTION, HEARTBEAT};
 use crate::server::common::Common;
 use crate::server::context::Cx;
 use crate::server::member::Member;
-use crate::storage::journal::JournalState;
 use crate::storage::record::DiskId;
 use crate::support::logging::{log_line, warn_throttled};
 use crate::support::network::scale_timeout;
@@ -53,8 +52,11 @@ impl Member {
     pub(in crate::server) fn restart_timer(&mut self, common: &Common, cx: &mut Cx) {
         let election = adapt_timeout(ELECTION, common, cx);
         let jitter = Duration::from_micros(cx.random() % election.as_micros() as u64);
-        let timeout =
-            if self.replica.is_leader() { HEARTBEAT } else { election + jitter + self.latency.vote_delay() };
+        let timeout = if self.replica.is_leader() {
+            HEARTBEAT
+        } else {
+            election + jitter + self.persistence.vote_delay()
+        };
         self.timer.set(cx.now() + timeout);
     }
 
@@ -103,7 +105,7 @@ impl Member {
             return;
         }
         self.restart_timer(common, cx);
-        if self.is_journal_full() {
+        if self.persistence.is_full() {
             return;
         }
         if self.replica.is_leader() {
@@ -138,12 +140,8 @@ impl Member {
         let replica = &self.replica;
         let is_alone =
             replica.voters().learners.is_empty() && replica.is_quorum(|disk| disk == self.known.me);
-        if is_alone && !replica.is_leader() && !self.is_journal_full() {
+        if is_alone && !replica.is_leader() && !self.persistence.is_full() {
             self.replica.on_timeout();
         }
-    }
-
-    pub(in crate::server) fn may_disk_hang(&self, now: Duration) -> bool {
-        self.journal_state == JournalState::Writing && self.latency.may_hang(now)
     }
 }

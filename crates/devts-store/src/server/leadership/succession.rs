@@ -148,7 +148,7 @@ impl Server {
 
 impl Member {
     fn step_timeout(&self, common: &Common, cx: &Cx) -> Duration {
-        adapt_timeout(STEP, common, cx) + self.latency.vote_delay()
+        adapt_timeout(STEP, common, cx) + self.persistence.vote_delay()
     }
 
     /// Returns whether this node may start an election although the leader of `term` is running.
@@ -156,7 +156,7 @@ impl Member {
         let replica = &self.replica;
         let can_lead = self.health.state() < State::Behind
             && common.host.can_take_over(self, now)
-            && !self.is_journal_full();
+            && !self.persistence.is_full();
         let is_eligible = replica.term() == term && replica.is_current() && replica.is_voter(self.known.me);
         can_lead && is_eligible && !replica.is_leader() && self.may_campaign()
     }
@@ -193,7 +193,7 @@ impl Member {
         self.then(cx, response, move |member, common, cx, response| {
             // The vote must be persisted and sent before the leader resumes. A later election would only
             // depose the leader, and this node would lose it.
-            let is_in_time = |pause| cx.now() + STEP.max(member.latency.vote_delay()) < asked_at + pause;
+            let is_in_time = |pause| cx.now() + STEP.max(member.persistence.vote_delay()) < asked_at + pause;
             let attempt = match response {
                 Ok(Some(pause)) if is_in_time(pause) && member.may_succeed(term, common, cx.now()) => {
                     log_line(cx, Level::Info, LOG_TARGET, "taking over the leadership, as requested");

@@ -12,7 +12,6 @@ use crate::server::Server;
 use crate::server::common::Common;
 use crate::server::context::Cx;
 use crate::server::member::Member;
-use crate::storage::journal::JournalState;
 use crate::storage::record::{DiskId, DurableState};
 use crate::support::logging::log_line;
 use devts::__private::Setting;
@@ -171,10 +170,9 @@ impl Member {
 
     /// Returns whether this node should give up its store for that of `others`, and can do so now.
     pub(in crate::server) fn should_yield_to(&self, others: &BTreeSet<DiskId>) -> bool {
-        let is_writing = self.journal_state != JournalState::Idle || self.writes_checkpoint;
         let founders = self.replica.founders();
         !self.has_had_leader()
-            && !is_writing
+            && self.persistence.is_at_rest()
             && founders != others
             && new_store_yields_to(founders, others, &self.known.members.of_store(others))
     }

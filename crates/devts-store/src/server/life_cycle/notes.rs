@@ -121,7 +121,7 @@ impl NoteWriter {
         let known = &member.known;
         let revision = self.revision(known);
         let is_due = self.saved.as_ref() != Some(&revision) && cx.now() >= self.next_write;
-        if !is_due || member.replica.applied() == 0 || member.is_journal_full() {
+        if !is_due || member.replica.applied() == 0 || member.persistence.is_full() {
             return;
         }
         self.next_write = Duration::MAX;

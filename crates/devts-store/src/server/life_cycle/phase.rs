@@ -136,7 +136,7 @@ impl Phase {
         match self {
             Phase::Closed(_) => None,
             Phase::Blank(blank) => Some(&blank.journal),
-            Phase::Member(member) => Some(&member.journal),
+            Phase::Member(member) => Some(member.persistence.journal()),
         }
     }
 

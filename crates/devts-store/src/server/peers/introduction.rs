@@ -68,7 +68,11 @@ impl Member {
         let index = if self.has_had_leader() { self.replica.applied() } else { 0 };
         Hello {
             disk: self.known.me,
-            founders: if self.has_joined_store { self.replica.founders().clone() } else { BTreeSet::new() },
+            founders: if self.persistence.has_joined_store() {
+                self.replica.founders().clone()
+            } else {
+                BTreeSet::new()
+            },
             blank: BTreeSet::new(),
             serving_index: can_serve.then_some(index),
             wants_response,

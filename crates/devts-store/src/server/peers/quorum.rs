@@ -45,7 +45,7 @@ impl Member {
 
     /// Returns whether this node is the leader, and a quorum has confirmed that within the given time.
     pub(in crate::server) fn leads_quorum(&self, common: &Common, now: Duration, within: Duration) -> bool {
-        let is_alone = || !self.is_journal_full() && self.replica.is_quorum(|disk| disk == self.known.me);
+        let is_alone = || !self.persistence.is_full() && self.replica.is_quorum(|disk| disk == self.known.me);
         self.replica.is_leader() && (is_alone() || now < common.reads.confirmed_at() + within)
     }
 
@@ -56,7 +56,7 @@ impl Member {
 
     /// Returns whether a quorum is present even without the voters whose votes are suspended.
     pub(in crate::server) fn can_quorum_vote(&self, now: Duration) -> bool {
-        self.has_joined_store
+        self.persistence.has_joined_store()
             && self.replica.is_quorum(|disk| self.is_voter_present(disk) && !self.abstains(disk, now))
     }
 

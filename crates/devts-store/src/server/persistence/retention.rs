@@ -1,16 +1,19 @@
 //! Decides how much of the Raft log stays in memory and on disk, and serves lagging followers from the disk.
 //!
-//! Every node retains the log after its [`horizon`], because any of them may be the leader when a follower
+//! Every node retains the log after its [horizon](super::horizon), because any of them may be the leader when a follower
 //! returns.
 
+use super::Persistence;
 use super::horizon::{Horizon, HorizonNotice};
+use super::limits::Limits;
+use crate::raft::members::Members;
 use crate::raft::replica::Replica;
 use crate::server::Server;
 use crate::server::common::Common;
 use crate::server::context::Cx;
 use crate::server::member::Member;
-use crate::storage::encoded::EncodedMachine;
-use crate::storage::record::{DiskId, DurableState};
+use crate::storage::excerpt::Excerpt;
+use crate::storage::record::DiskId;
 use crate::storage::retained::{RetainedFile, RetainedLog};
 use crate::support::logging::warn_throttled;
 use devts::toolkit::unblock_disk;
@@ -20,18 +23,6 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::retention";
 
-/// The size to which the in-memory log is trimmed.
-const IN_MEMORY: usize = 4 << 20;
-/// The size of the journal at which a disk machine gets a checkpoint. A checkpoint contains the commands that
-/// the machine has not synced. While those exceed `FEW_UNSYNCED`, the checkpoint waits for the next sync, or
-/// until the journal reaches `LATE_CHECKPOINT`.
-const CHECKPOINT: u64 = 16 << 20;
-const LATE_CHECKPOINT: u64 = 24 << 20;
-const FEW_UNSYNCED: usize = 1 << 20;
-/// A checkpoint delays commits by several fsyncs, however small the state is. So for this long after one, the
-/// journal of any store may grow to [`CHECKPOINT`]. That adds at most the commands of one rest to
-/// the work of a restart.
-const CHECKPOINT_REST: Duration = Duration::from_secs(1);
 /// The maximum size of the entries in one file. It matches the largest group commit, so that the retained log
 /// keeps up with the journal.
 const MAX_FILE: usize = 8 << 20;
@@ -41,99 +32,30 @@ const MAX_REMOVALS: usize = 16;
 const SUSPENSION: Duration = Duration::from_secs(600);
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The bounds of the Raft log, in bytes.
-pub(in crate::server) struct Limits {
-    /// The minimum size of the journal for a checkpoint.
-    journal: usize,
-    /// Replaces `journal` during the rest after a checkpoint.
-    journal_while_resting: usize,
-    memory: usize,
-    /// Replaces `memory` for entries that a follower or the retained log still needs.
-    memory_if_needed: usize,
-    /// `None` if a snapshot is no larger than the log in memory.
-    disk: Option<u64>,
-    /// Replaces `disk` for entries that a follower still needs, such as those written during its snapshot.
-    disk_if_needed: u64,
-}
-
-impl Limits {
-    /// Returns the limits for a state whose size is unknown, given the `LOG_BYTES` of its machine.
-    pub(in crate::server) fn for_log_bytes(machine: &EncodedMachine, log_bytes: u64) -> Limits {
-        let journal = if machine.commands_len() > FEW_UNSYNCED { LATE_CHECKPOINT } else { CHECKPOINT };
-        let journal = log_bytes.min(journal) as usize;
-        Limits {
-            journal,
-            journal_while_resting: journal,
-            memory: log_bytes.min(IN_MEMORY as u64) as usize,
-            memory_if_needed: 32 << 20,
-            disk: Some(log_bytes),
-            disk_if_needed: log_bytes.saturating_mul(16).max(8 << 30),
-        }
-    }
-
-    /// Returns the limits for a state that is part of the map, and may grow to `max_bytes`.
-    pub(in crate::server) fn for_state(machine: &EncodedMachine, max_bytes: usize) -> Limits {
-        let snapshot_len = (machine.state_len() + machine.commands_len()) as u64;
-        // A snapshot leaves the outcome of a follower's pending commands unknown, so even a small state
-        // machine keeps more of its log for a follower that is connected.
-        let grace = max_bytes / 4;
-        Limits {
-            journal: IN_MEMORY,
-            journal_while_resting: CHECKPOINT as usize,
-            memory: IN_MEMORY,
-            memory_if_needed: grace,
-            disk: (machine.state_len() > IN_MEMORY).then_some(snapshot_len),
-            disk_if_needed: (4 * snapshot_len).max(grace as u64),
-        }
-    }
-
-    /// Returns the size of the unretained entries at which a file is written.
-    fn min_file(&self) -> usize {
-        self.memory / 2
-    }
-}
-
 #[derive(Debug)]
-pub(in crate::server) struct Retention {
+pub(super) struct Retention {
     log: RetainedLog,
     horizon: Horizon,
     /// Whether files are being written or removed.
     is_busy: bool,
     suspended_until: Option<Duration>,
-    /// The end of the rest after the last checkpoint.
-    rests_until: Duration,
 }
 
 impl Retention {
     /// `found` has the files of a disk that was reopened.
-    pub(in crate::server) fn new(found: Option<RetainedLog>, replica: &Replica) -> Retention {
+    pub(super) fn new(found: Option<RetainedLog>, replica: &Replica) -> Retention {
         let horizon = Horizon::new(replica, found.is_some());
-        Retention {
-            log: found.unwrap_or_default(),
-            horizon,
-            is_busy: false,
-            suspended_until: None,
-            rests_until: Duration::ZERO,
-        }
+        Retention { log: found.unwrap_or_default(), horizon, is_busy: false, suspended_until: None }
     }
 
-    pub(in crate::server) fn bytes(&self) -> u64 {
-        self.log.bytes()
-    }
-
-    pub(in crate::server) fn last_index(&self) -> Option<u64> {
-        self.log.last_index()
-    }
-
-    pub(in crate::server) fn on_checkpoint(&mut self, now: Duration) {
-        self.rests_until = now + CHECKPOINT_REST;
-        // Only a checkpoint ends a suspension, or the retained log could take the space for every checkpoint
-        // before it is due.
+    /// Only a checkpoint ends a suspension, or the retained log could take the space for every checkpoint
+    /// before it is due.
+    pub(super) fn on_checkpoint(&mut self, now: Duration) {
         self.suspended_until.take_if(|until| now >= *until);
     }
 
     /// Returns the index after which the next file starts, or `None` if no log is to be retained.
-    fn next_after(&self, limits: &Limits, replica: &Replica) -> Option<u64> {
+    pub(super) fn next_after(&self, limits: &Limits, replica: &Replica) -> Option<u64> {
         let last = self.log.last_index();
         // A follower may still be reading the files of a state that has shrunk.
         let is_wanted = limits.disk.is_some() || last.is_some() && replica.needed_after(|_| false).is_some();
@@ -141,7 +63,7 @@ impl Retention {
         (is_wanted && self.suspended_until.is_none()).then_some(after)
     }
 
-    pub(in crate::server) fn review_horizon(&mut self, replica: &Replica) {
+    fn review_horizon(&mut self, replica: &Replica) {
         self.horizon.review(replica, self.log.first_index().unwrap_or(replica.log_start()));
     }
 
@@ -154,6 +76,46 @@ impl Retention {
         }
         has_moved
     }
+
+    /// Trims the files to their bounds, and returns the work for the disk unless earlier work is running.
+    fn take_work(&mut self, limits: &Limits, replica: &mut Replica, members: &Members) -> Option<FileWork> {
+        let after = self.next_after(limits, replica);
+        if after.is_some() && after == self.log.last_index() {
+            let needed = replica.needed_after(|disk| members.node(disk).is_some());
+            self.log.trim(limits.disk.unwrap_or(0), needed.unwrap_or(u64::MAX));
+            self.log.trim(limits.disk_if_needed, u64::MAX);
+        } else {
+            self.log.clear(); // the files are not wanted, or no longer reach the log in memory
+        }
+        if self.is_busy {
+            return None;
+        }
+        let excerpt = after.and_then(|after| replica.take_unretained(after, limits.min_file(), MAX_FILE));
+        let obsolete = self.log.take_obsolete(MAX_REMOVALS);
+        self.is_busy = excerpt.is_some() || !obsolete.is_empty();
+        self.is_busy.then_some(FileWork { excerpt, obsolete })
+    }
+}
+
+/// The entries for the next file of the retained log, and the files to remove.
+struct FileWork {
+    excerpt: Option<Excerpt>,
+    obsolete: Vec<RetainedFile>,
+}
+
+impl Persistence {
+    pub(in crate::server) fn retained_bytes(&self) -> u64 {
+        self.retention.log.bytes()
+    }
+
+    pub(in crate::server) fn last_retained_index(&self) -> Option<u64> {
+        self.retention.log.last_index()
+    }
+
+    /// Notices the disks that have left the configuration, for which the log is still retained.
+    pub(in crate::server) fn review_horizon(&mut self, replica: &Replica) {
+        self.retention.review_horizon(replica);
+    }
 }
 
 impl Server {
@@ -161,29 +123,16 @@ impl Server {
         if let Some(member) =
             self.phase.member_mut().filter(|member| member.replica.store_id() == notice.store_id)
         {
-            member.retention.advance_horizon(notice.index, &mut member.replica);
+            member.persistence.retention.advance_horizon(notice.index, &mut member.replica);
         }
     }
 }
 
 impl Member {
-    pub(in crate::server) fn is_checkpoint_due(&self, limits: &Limits, cx: &Cx) -> bool {
-        let exceeds = |limit| self.replica.needs_checkpoint(limit);
-        let has_rested = || cx.now() >= self.retention.rests_until;
-        let is_large = exceeds(limits.journal) && (exceeds(limits.journal_while_resting) || has_rested());
-        self.needs_early_checkpoint() || (is_large && !self.writes_checkpoint)
-    }
-
-    /// Returns the state for a checkpoint that follows the write which has just begun.
-    pub(in crate::server) fn begin_checkpoint(&mut self, limits: &Limits) -> DurableState {
-        self.early_checkpoints.on_checkpoint_started(&self.replica);
-        self.replica.checkpoint(self.retention.next_after(limits, &self.replica))
-    }
-
     /// Trims the log in memory.
     pub(in crate::server) fn trim_log(&mut self, limits: &Limits, common: &Common) {
         let replica = &mut self.replica;
-        let retained = self.retention.next_after(limits, replica);
+        let retained = self.persistence.retention.next_after(limits, replica);
         let is_connected = |disk| self.known.members.node(disk).is_some();
         let needed = match retained {
             None => replica.needed_after(is_connected),
@@ -205,41 +154,24 @@ impl Member {
     pub(in crate::server) fn retain_log(&mut self, common: &Common, cx: &Cx) {
         let limits = common.host.log_limits(common.machine_type, &self.replica);
         self.announce_horizon(&limits, cx);
-        let retention = &mut self.retention;
-        let replica = &mut self.replica;
-        let after = retention.next_after(&limits, replica);
-        if after.is_some() && after == retention.log.last_index() {
-            let needed = replica.needed_after(|disk| self.known.members.node(disk).is_some());
-            retention.log.trim(limits.disk.unwrap_or(0), needed.unwrap_or(u64::MAX));
-            retention.log.trim(limits.disk_if_needed, u64::MAX);
-        } else {
-            retention.log.clear(); // the files are not wanted, or no longer reach the log in memory
-        }
-        if retention.is_busy {
-            return;
-        }
-        let excerpt = after.and_then(|after| replica.take_unretained(after, limits.min_file(), MAX_FILE));
-        let obsolete = retention.log.take_obsolete(MAX_REMOVALS);
-        if excerpt.is_none() && obsolete.is_empty() {
-            return;
-        }
-        retention.is_busy = true;
+        let work = self.persistence.retention.take_work(&limits, &mut self.replica, &self.known.members);
+        let Some(FileWork { excerpt, obsolete }) = work else { return };
         let disk = common.directory.disk.clone();
         let me = self.known.me;
-        let store_id = replica.store_id();
+        let store_id = self.replica.store_id();
         // The journal holds the directory lock, so the directory is not reopened before the result is known.
-        let lock = self.journal.clone();
+        let lock = self.persistence.journal.clone();
         let written = unblock_disk(cx, move || {
             obsolete.iter().for_each(|file| file.remove(&*disk));
             (excerpt.map(|excerpt| RetainedFile::write(&*disk, me, store_id, &excerpt)), lock)
         });
         self.then(cx, written, |member, common, cx, (written, _lock)| {
             match written {
-                Some(Ok(file)) => member.retention.log.push(file),
+                Some(Ok(file)) => member.persistence.retention.log.push(file),
                 Some(Err(error)) => member.give_up_retained_log(error, common, cx),
                 None => {}
             }
-            member.retention.is_busy = false;
+            member.persistence.retention.is_busy = false;
             member.retain_log(common, cx);
             Ok(())
         });
@@ -250,8 +182,8 @@ impl Member {
     fn announce_horizon(&mut self, limits: &Limits, cx: &Cx) {
         let is_due = limits.disk.is_some() && self.replica.unretained_bytes() >= limits.min_file() / 2;
         let Some(index) = is_due.then(|| self.replica.replicated_everywhere()).flatten() else { return };
-        if index <= self.retention.horizon.index()
-            || !self.retention.advance_horizon(index, &mut self.replica)
+        if index <= self.persistence.retention.horizon.index()
+            || !self.persistence.retention.advance_horizon(index, &mut self.replica)
         {
             return;
         }
@@ -267,8 +199,8 @@ impl Member {
 
     /// Frees the disk space of the retained log, for data that the node cannot do without.
     pub(in crate::server) fn give_up_retained_log(&mut self, cause: impl Display, common: &Common, cx: &Cx) {
-        self.retention.suspended_until = Some(cx.now() + SUSPENSION);
-        if self.retention.log.bytes() == 0 && !self.retention.is_busy {
+        self.persistence.retention.suspended_until = Some(cx.now() + SUSPENSION);
+        if self.persistence.retention.log.bytes() == 0 && !self.persistence.retention.is_busy {
             return;
         }
         let text = format!(
@@ -281,7 +213,7 @@ impl Member {
 
     /// Sends the lagging followers their next entries, and starts the reads that they wait for.
     pub(in crate::server) fn serve_lagging_followers(&mut self, common: &Common, cx: &mut Cx) {
-        let work = self.replica.catch_up(cx.now(), |index| self.retention.log.file_after(index));
+        let work = self.replica.catch_up(cx.now(), |index| self.persistence.retention.log.file_after(index));
         work.packets.into_iter().for_each(|(to, packet)| self.send(to, packet, cx));
         work.reads.into_iter().for_each(|(to, file)| self.read_retained(to, file, common, cx));
     }
@@ -297,7 +229,7 @@ impl Member {
                 let text =
                     format!("cannot read `{}`, so {follower} gets a snapshot: {error}", path.display());
                 warn_throttled(cx, LOG_TARGET, "read retained", text);
-                member.retention.log.drop_through(file);
+                member.persistence.retention.log.drop_through(file);
             }
             member.replica.on_retained_read(to, read.ok());
             member.advance(common, cx)

@@ -15,7 +15,7 @@ const LOG_TARGET: &str = "devts_nodes::store::server::machine::scratch";
 impl Member {
     pub(in crate::server) fn maintain_scratch(&mut self, common: &Common, cx: &Cx) -> Result<(), Fault> {
         let scratch = &common.machine.scratch;
-        if self.is_journal_full() {
+        if self.persistence.is_full() {
             scratch.on_disk_full();
         }
         let Some(problem) = scratch.take_problem() else {
@@ -39,11 +39,11 @@ impl Member {
     }
 
     fn spill_commands(&mut self, scratch: &Scratch, cx: &Cx) {
-        if self.spilling.is_set() || !scratch.uses_disk() {
+        if self.persistence.spilling.is_set() || !scratch.uses_disk() {
             return;
         }
         let Some(mut chunks) = self.replica.map().machine.chunks_to_spill() else { return };
-        let spilling = self.spilling.set();
+        let spilling = self.persistence.spilling.set();
         let scratch = scratch.clone();
         let copied = unblock_disk(cx, move || {
             scratch.adopt(chunks.values_mut().collect()).expect("the chunks are in memory");

@@ -1,5 +1,6 @@
 //! Measures the volume of a member, and limits the store as [`rules::space`](crate::rules::space) decides.
 
+use super::journal::LOG_TARGET;
 use crate::disk_machine::engine::CommandName;
 use crate::error::StoreError;
 use crate::rules::space::{Budget, Supply};
@@ -12,8 +13,6 @@ use devts::rt::Space;
 use devts::toolkit::{format_file_size, unblock_disk};
 use log::Level;
 use std::time::Duration;
-
-const LOG_TARGET: &str = "devts_nodes::store::server::disk";
 
 /// The longest interval between two measurements.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -41,11 +40,11 @@ pub(in crate::server) struct Volume {
 }
 
 impl Volume {
-    pub(in crate::server) fn budget(&self) -> Option<Budget> {
+    pub(super) fn budget(&self) -> Option<Budget> {
         self.budget
     }
 
-    pub(in crate::server) fn on_write(&mut self, bytes: usize) {
+    pub(super) fn on_write(&mut self, bytes: usize) {
         self.written += bytes as u64;
     }
 
@@ -78,9 +77,9 @@ impl Volume {
 
 impl Member {
     pub(in crate::server) fn supply(&self, common: &Common) -> Supply {
-        if self.is_journal_full() || common.host.is_disk_full() {
+        if self.persistence.is_full() || common.host.is_disk_full() {
             Supply::Exhausted
-        } else if self.volume.is_short {
+        } else if self.persistence.volume.is_short {
             Supply::Short
         } else {
             Supply::Ample
@@ -89,7 +88,7 @@ impl Member {
 
     /// Starts a measurement if one is due.
     pub(in crate::server) fn measure_volume(&mut self, common: &Common, cx: &Cx) {
-        let volume = &mut self.volume;
+        let volume = &mut self.persistence.volume;
         let is_outdated = volume.budget.is_some_and(|budget| budget.is_outdated(volume.written));
         if volume.is_measuring || (!is_outdated && cx.now() < volume.next_measurement) {
             return;
@@ -102,7 +101,7 @@ impl Member {
             cx,
             unblock_disk(cx, move || disk.space()),
             move |member, common, cx, space: Option<Space>| {
-                member.volume.written -= written;
+                member.persistence.volume.written -= written;
                 member.on_measured(space.map(|space| Budget { space, backlog }), common, cx);
                 Ok(())
             },
@@ -110,11 +109,11 @@ impl Member {
     }
 
     fn on_measured(&mut self, budget: Option<Budget>, common: &mut Common, cx: &Cx) {
-        let volume = &mut self.volume;
+        let volume = &mut self.persistence.volume;
         volume.budget = budget;
         volume.is_measured = true;
         volume.is_measuring = false;
-        self.early_checkpoints.end_pause_if_due(cx.now());
+        self.persistence.checkpoints.end_pause_if_due(cx.now());
         let limit_near_reserve = budget.and_then(Budget::limit_near_reserve);
         // The state machine changes the space too, and a shortage should end promptly.
         volume.next_measurement =
@@ -136,7 +135,7 @@ impl Member {
     /// stop the writes during each restart of another node.
     pub(in crate::server) fn review_supplies(&mut self, common: &Common, now: Duration) {
         let is_full = !self.replica.is_quorum(|disk| self.supply_of(disk, common, now) == Supply::Ample);
-        let since = &mut self.volume.is_store_full_since;
+        let since = &mut self.persistence.volume.is_store_full_since;
         *since = is_full.then_some(since.unwrap_or(now));
     }
 

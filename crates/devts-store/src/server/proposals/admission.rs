@@ -35,14 +35,14 @@ impl Holds {
 }
 
 fn hold(member: Option<&Member>, common: &Common, makes_room: bool, now: Duration) -> Option<Hold> {
-    if member.is_some_and(Member::is_journal_full) || common.host.is_disk_full() {
+    if member.is_some_and(|member| member.persistence.is_full()) || common.host.is_disk_full() {
         // This node could not apply the command to get its reply.
         return Some(Hold::Refuse(StoreError::StorageFull));
     }
     // A peer reports its clock together with its vocabulary, so this node also knows which commands are new.
     let is_ready =
         |member: &Member| member.is_quorum_present() && member.has_quorum_of_clocks(&common.clocks);
-    let of_volumes = member.filter(|_| !makes_room).and_then(|member| member.volume.hold(now));
+    let of_volumes = member.filter(|_| !makes_room).and_then(|member| member.persistence.volume().hold(now));
     match of_volumes.or_else(|| common.host.hold(member, &common.machine, makes_room, now)) {
         None if !common.machine.callers.has_capacity() => Some(Hold::Retry(StoreError::Busy)),
         None if !member.is_some_and(is_ready) => Some(Hold::Retry(StoreError::NoMajority)),

@@ -119,10 +119,10 @@ impl Member {
         let mut count = 0;
         let mut bytes = 0;
         let loads = self.writers.command_loads();
-        let space = self.volume.capacity(loads.total().bytes + common.host.backlog_bytes());
+        let space = self.persistence.volume().capacity(loads.total().bytes + common.host.backlog_bytes());
         for payload in payloads {
             // The caller's node checks this too, but may learn of it later.
-            if self.volume.is_store_full() && may_add_data(&payload, common) {
+            if self.persistence.volume().is_store_full() && may_add_data(&payload, common) {
                 refused.get_or_insert(Refusal::StorageFull);
             }
             let proposal = Proposal::Command(Command { term, payload });

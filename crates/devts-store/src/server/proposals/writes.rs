@@ -21,14 +21,16 @@ impl Member {
         if !self.serves_as_leader() || self.succession.is_some() {
             return Some(Refusal::NotLeader);
         }
-        self.is_journal_full().then_some(Refusal::StorageFull)
+        self.persistence.is_full().then_some(Refusal::StorageFull)
     }
 
     fn refusal(&self, write: &Write, sender: NodeId) -> Option<Refusal> {
         let replicas = || self.replica_count();
         let adds_data = write.value.is_some() && matches!(Namespace::of(&write.key), Namespace::Users);
         self.refusal_of_any_proposal()
-            .or_else(|| (adds_data && self.volume.is_store_full()).then_some(Refusal::StorageFull))
+            .or_else(|| {
+                (adds_data && self.persistence.volume().is_store_full()).then_some(Refusal::StorageFull)
+            })
             .or_else(|| self.writers.refusal(write, sender, replicas, self.replica.map()))
     }
 

@@ -165,7 +165,7 @@ impl Member {
     /// Accepts an offer if this node can store a snapshot. Dropping the channel declines it.
     fn consider_offer(&self, offer: SnapshotOffer, channel: ReceivingChannel, common: &mut Common, cx: &Cx) {
         if self.transfers.may_receive(offer.packet.term, cx.now())
-            && !self.is_journal_full()
+            && !self.persistence.is_full()
             && !common.replacement.is_checking()
         {
             let inbound = Inbound::new(channel, self.epoch.watch(), &mut common.resumptions);

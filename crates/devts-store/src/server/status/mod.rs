@@ -114,7 +114,7 @@ impl Server {
             problem: objection.map(|objection| objection.reason),
             machine_applied: with_state.map(|replica| common.host.applied_at(Some(replica)).index),
             log_bytes: member.map_or(0, |member| {
-                member.retention.bytes() + member.replica.bytes_since_checkpoint() as u64
+                member.persistence.retained_bytes() + member.replica.bytes_since_checkpoint() as u64
             }),
             transfer_bytes: transfer.map(|(done, _)| done),
             transfer_size: transfer.and_then(|(_, size)| size),
@@ -160,7 +160,7 @@ impl Server {
         cx.set_gauge(
             "devts_store_retained_log_bytes",
             text,
-            self.phase.member().map_or(0, |member| member.retention.bytes()),
+            self.phase.member().map_or(0, |member| member.persistence.retained_bytes()),
         );
         self.publish_availability(cx);
         self.publish_comparison_gauges(cx);

@@ -14,7 +14,6 @@ use crate::server::member::Member;
 use crate::storage::backup;
 use crate::storage::discard::discard;
 use crate::storage::incoming::IncomingBackup;
-use crate::storage::journal::JournalState;
 use crate::storage::lost_store;
 use crate::storage::record::{DiskId, Position};
 use crate::support::busy::Busy;
@@ -179,9 +178,7 @@ impl Server {
         replacement.expire_upload(cx);
         // The journal is idle once the snapshot that made this node current is durable.
         let has_data = |member: &Member| {
-            member.journal_state == JournalState::Idle
-                && member.accepts_calls()
-                && member.replica.is_current()
+            member.persistence.is_idle() && member.accepts_calls() && member.replica.is_current()
         };
         if replacement.has_received()
             && !replacement.removing.is_set()

@@ -54,7 +54,7 @@ impl Member {
         for write in writes {
             self.replica.propose(write.into());
         }
-        let journal = &self.journal;
+        let journal = self.persistence.journal();
         let is_writing = || Arc::strong_count(journal) > 1;
         while is_writing() && cx.now() < deadline {
             cx.sleep(POLL_INTERVAL).await;

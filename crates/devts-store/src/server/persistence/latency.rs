@@ -1,6 +1,6 @@
 //! Measures the latency of the disk, so that a slow disk does not cause elections and a hung one does.
 
-use super::timer::HEARTBEAT;
+use crate::raft::timer::HEARTBEAT;
 use crate::support::logging::warn_throttled;
 use devts::Cluster;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const PAUSED: Duration = Duration::from_millis(250);
 
 /// Tracks how long writes to the journal take.
 #[derive(Debug, Default)]
-pub(crate) struct DiskLatency {
+pub(super) struct DiskLatency {
     started: Duration,
     /// The size of the current write.
     bytes: usize,
@@ -35,7 +35,7 @@ pub(crate) struct DiskLatency {
 }
 
 impl DiskLatency {
-    pub(crate) fn begin(&mut self, now: Duration, bytes: usize, extra_time: Duration) {
+    pub(super) fn begin(&mut self, now: Duration, bytes: usize, extra_time: Duration) {
         self.bytes = bytes;
         self.started = now;
         self.extra_time = extra_time;
@@ -43,18 +43,18 @@ impl DiskLatency {
         self.next = now + HEARTBEAT;
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Returns for how long the current write has lasted.
-    pub(crate) fn elapsed(&self) -> Duration {
+    pub(super) fn elapsed(&self) -> Duration {
         self.observed - self.started
     }
 
     /// Excludes a pause of the process from the duration of the current write. A pause says nothing about the
     /// disk, and counting it would lengthen the election timeout just when the store needs a leader.
-    pub(crate) fn observe(&mut self, now: Duration) {
+    pub(super) fn observe(&mut self, now: Duration) {
         let gap = now - std::mem::replace(&mut self.observed, now);
         if gap > PAUSED {
             self.started += gap;
@@ -63,17 +63,17 @@ impl DiskLatency {
 
     /// Returns the extra time that an election needs for two fsyncs in sequence: the candidate's own vote,
     /// then each voter's.
-    pub(crate) fn vote_delay(&self) -> Duration {
+    pub(super) fn vote_delay(&self) -> Duration {
         2 * self.latency
     }
 
     /// Returns whether the current write is taking so long that the disk may be hung.
-    pub(crate) fn may_hang(&self, now: Duration) -> bool {
+    pub(super) fn may_hang(&self, now: Duration) -> bool {
         now >= self.started + self.extra_time + HANG_THRESHOLD.max(4 * self.latency)
     }
 
     /// Records the end of a write, warns if it was slow, and returns its duration.
-    pub(crate) fn end(&mut self, node: &Cluster) -> Duration {
+    pub(super) fn end(&mut self, node: &Cluster) -> Duration {
         self.observe(node.now());
         let latency = self.elapsed();
         if !self.extra_time.is_zero() {
@@ -91,7 +91,7 @@ impl DiskLatency {
     }
 
     /// Returns whether a follower's response is due during a write. If so, schedules the next one.
-    pub(crate) fn is_response_due(&mut self, now: Duration) -> bool {
+    pub(super) fn is_response_due(&mut self, now: Duration) -> bool {
         let is_due = now >= self.next && !self.may_hang(now);
         if is_due {
             self.next = now + HEARTBEAT;

@@ -1,0 +1,54 @@
+//! The junction of a member's parts: passes the output of the replica to each of them, in a fixed order.
+
+use super::Server;
+use super::common::Common;
+use super::context::Cx;
+use super::life_cycle::phase::Fault;
+use super::member::Member;
+
+impl Server {
+    /// See [`Member::advance`].
+    pub(crate) fn advance(&mut self, cx: &mut Cx) {
+        self.as_member(cx, Member::advance);
+    }
+}
+
+impl Member {
+    /// Processes the replica's output. Records accumulate during a write, and form the next group commit.
+    ///
+    /// Replication batches the writes of many callers, and under load each completed batch starts the next
+    /// one. If it inherited the span of the current turn, that caller's trace would never complete.
+    pub(super) fn advance(&mut self, common: &mut Common, cx: &mut Cx) -> Result<(), Fault> {
+        devts::traces::untraced(|| {
+            self.serve_lagging_followers(common, cx);
+            self.send_commands(common, cx);
+            self.process_output(common, cx)?;
+            common.latencies.observe_commits(&self.replica, cx);
+            if self.replica.take_timer_reset() {
+                self.timer.note_heard(cx.now());
+                self.restart_timer(common, cx);
+            }
+            self.retain_log(common, cx);
+            common.host.advance(self, &mut common.machine, cx)?;
+            common.reads.complete_rounds(&self.replica, cx);
+            self.review_succession(cx);
+            self.publish_new_leader(common, cx);
+            self.schedule_next_batch(common, cx);
+            Ok(())
+        })
+    }
+
+    fn process_output(&mut self, common: &mut Common, cx: &mut Cx) -> Result<(), Fault> {
+        if self.persistence.is_ready_for(&self.replica) {
+            let limits = common.host.log_limits(common.machine_type, &self.replica);
+            self.persistence.write_if_needed(&mut self.replica, &limits, cx);
+            self.trim_log(&limits, common);
+            self.flush_packets(cx);
+        }
+        if self.replica.has_effects() {
+            self.perform_effects(common, cx)?;
+        }
+        self.send_due_packets(cx);
+        Ok(())
+    }
+}
