@@ -24,14 +24,11 @@ impl Member {
             self.send_commands(common, cx);
             self.process_output(common, cx)?;
             common.latencies.observe_commits(&self.replica, cx);
-            if self.replica.take_timer_reset() {
-                self.timer.note_heard(cx.now());
-                self.restart_timer(common, cx);
-            }
+            self.review_timer(common, cx);
             self.retain_log(common, cx);
             common.host.advance(self, &mut common.machine, cx)?;
             common.reads.complete_rounds(&self.replica, cx);
-            self.review_succession(cx);
+            self.leadership.review_succession(&self.replica, &self.known.members, cx);
             self.publish_new_leader(common, cx);
             self.schedule_next_batch(common, cx);
             Ok(())

@@ -3,7 +3,6 @@
 use super::Server;
 use super::common::Common;
 use super::context::Cx;
-use super::leadership::leader_feed::Contact;
 use super::life_cycle::phase::Fault;
 use super::member::Member;
 use crate::machine::replay::DecodedMachine;
@@ -78,7 +77,7 @@ impl Member {
             return Ok(());
         }
         if matches!(packet.body, Body::AppendEntries { .. }) && packet.term >= self.replica.term() {
-            self.leader_contact = Some(Contact { term: packet.term, at: cx.now() });
+            self.leadership.on_contact(packet.term, cx.now());
         }
         let throttled = common.host.throttle(packet, &self.replica, cx);
         let Some(packet) = throttled.and_then(|packet| self.admit(packet)) else { return Ok(()) };

@@ -2,9 +2,7 @@
 
 use super::common::Common;
 use super::context::Cx;
-use super::leadership::abdication::Abdication;
-use super::leadership::leader_feed::Contact;
-use super::leadership::succession::Succession;
+use super::leadership::Leadership;
 use super::life_cycle::epoch::{Epoch, MemberTurn};
 use super::life_cycle::known::Known;
 use super::machine::slices::Slices;
@@ -15,10 +13,7 @@ use super::proposals::timers::Ticker;
 use super::reads::restart::Restart;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::replica::Replica;
-use crate::raft::timer::ElectionTimer;
 use crate::raft::transfers::Transfers;
-use crate::raft::transit::Transit;
-use crate::raft::voters::Reconfiguration;
 use crate::rules::health::Monitor;
 use crate::storage::journal::SharedJournal;
 use crate::storage::progress::Remembered;
@@ -39,22 +34,16 @@ pub(super) struct Member {
     pub(super) restart: Restart,
 
     pub(super) persistence: Persistence,
-    pub(super) timer: ElectionTimer,
-    pub(super) leader_contact: Option<Contact>,
-    pub(super) transit: Transit,
-    pub(super) succession: Option<Succession>,
-    /// The last term in which this node has led, and has begun a succession.
-    pub(super) last_contested_term: Option<u64>,
+    pub(super) leadership: Leadership,
     pub(super) reports: Reports,
     pub(super) transfers: Transfers,
-    pub(super) reconfiguration: Reconfiguration,
+
     pub(super) writers: Writers,
     /// The term and the id of the last command of each peer, if its whole batch was appended.
     pub(super) last_forwarded: SortedMap<NodeId, (u64, u64)>,
     pub(super) announcement: Announcement,
     pub(super) ticker: Ticker,
     pub(super) health: Monitor,
-    pub(super) abdication: Abdication,
 }
 
 /// Where the replica of a member comes from.
@@ -85,20 +74,15 @@ impl Member {
             replica,
             applying: Slices::default(),
             restart: Restart::default(),
-            timer: ElectionTimer::default(),
-            leader_contact: None,
-            transit: Transit::default(),
-            succession: None,
-            last_contested_term: None,
+            leadership: Leadership::default(),
             reports,
             transfers: Transfers::default(),
-            reconfiguration: Reconfiguration::default(),
+
             writers: Writers::default(),
             last_forwarded: SortedMap::new(),
             announcement: Announcement::default(),
             ticker: Ticker::default(),
             health: Monitor::default(),
-            abdication: Abdication::default(),
         }
     }
 

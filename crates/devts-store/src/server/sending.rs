@@ -24,7 +24,9 @@ impl Member {
             return true;
         }
         let now = cx.now();
-        !self.is_silent(now) && !self.abdication.is_pausing(now) && self.persistence.should_overlap(cx)
+        !self.is_silent(now)
+            && !self.leadership.holds_back_entries(now)
+            && self.persistence.should_overlap(cx)
     }
 
     /// Sends the packets that need not wait any longer.
@@ -66,7 +68,7 @@ impl Member {
 
     /// Sends a packet on a best-effort basis. Raft retransmits lost messages.
     pub(super) fn send(&mut self, to: DiskId, packet: Packet, cx: &mut Cx) {
-        self.transit.on_sent(&packet);
+        self.leadership.on_sent(&packet);
         if let Some(node) = self.known.members.node(to)
             && let Err(SendError::TooLarge { len, max, .. }) = cx.send(node, packet)
         {

@@ -79,7 +79,7 @@ impl Member {
     pub(super) fn measurements(&self, common: &Common, cx: &Cx) -> Measurements {
         let has_leader = match self.leader(cx.id()) {
             Some(_) if self.replica.is_leader() => self.leads_quorum(common, cx.now(), CONTACT),
-            Some(_) => cx.now() < self.timer.heard_at() + CONTACT,
+            Some(_) => cx.now() < self.leadership.heard_at() + CONTACT,
             None => false,
         };
         let own = self.health.measurements(cx.now());

@@ -32,7 +32,7 @@ pub(crate) struct CampaignRequest {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::server) struct Abdication {
+pub(super) struct Abdication {
     next_request: Duration,
     requests: usize,
     pauses_until: Duration,
@@ -45,9 +45,17 @@ pub(in crate::server) struct Abdication {
 }
 
 impl Abdication {
-    /// Returns whether a successor may be campaigning. It would lose if this leader kept sending entries.
-    pub(in crate::server) fn is_pausing(&self, now: Duration) -> bool {
+    pub(super) fn is_pausing(&self, now: Duration) -> bool {
         now < self.pauses_until
+    }
+
+    /// Returns the voter to ask now. Only one should campaign, and not every voter can, so they take turns.
+    fn choose<T: Copy>(&mut self, voters: &[T], now: Duration) -> Option<T> {
+        let choice = self.requests.checked_rem(voters.len())?;
+        self.next_request = now + INTERVAL;
+        self.requests += 1;
+        self.pauses_until = now + HEARTBEAT;
+        Some(voters[choice])
     }
 
     /// A successor can lose its election to this node, and each attempt interrupts the store. So the first
@@ -62,24 +70,19 @@ impl Abdication {
 }
 
 impl Member {
-    /// Only one voter should campaign, and not every voter can, so they are asked in turn.
+    /// Asks a voter to campaign, if this node leads and should not.
     pub(in crate::server) fn abdicate_if_unwell(&mut self, common: &Common, cx: &Cx) {
         let replica = &self.replica;
         if !self.should_hand_over(common, cx) {
-            self.abdication.terms = 0;
+            self.leadership.abdication.terms = 0;
             return;
         }
-        if !replica.is_ready() || !self.abdication.is_due(replica.term(), cx.now()) {
+        if !replica.is_ready() || !self.leadership.abdication.is_due(replica.term(), cx.now()) {
             return;
         }
         let mut voters = self.peer_processes(cx);
         voters.retain(|(disk, _)| replica.is_voter(*disk) && replica.matched(*disk) >= replica.committed());
-        let abdication = &mut self.abdication;
-        let Some(choice) = abdication.requests.checked_rem(voters.len()) else { return };
-        abdication.next_request = cx.now() + INTERVAL;
-        abdication.requests += 1;
-        abdication.pauses_until = cx.now() + HEARTBEAT;
-        let (_, successor) = voters[choice];
+        let Some((_, successor)) = self.leadership.abdication.choose(&voters, cx.now()) else { return };
         let request = CampaignRequest { term: self.replica.term() };
         let node = cx.handle();
         cx.spawn(async move { _ = node.request(successor.node, request).await });
@@ -102,7 +105,7 @@ impl Server {
         );
         // An election can be lost to the leader's latest entry, unless the leader pauses first. One that asks
         // again is too slow even for that.
-        if std::mem::replace(&mut member.abdication.asked_in, term) != term {
+        if std::mem::replace(&mut member.leadership.abdication.asked_in, term) != term {
             member.ask_leader_to_yield(oneshot::channel().0, &self.common, cx);
         } else {
             member.replica.on_timeout();

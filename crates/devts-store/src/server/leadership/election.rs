@@ -30,16 +30,18 @@ impl Member {
     /// its heartbeats are queued behind large appends.
     pub(in crate::server) fn is_followed(&self, common: &Common, now: Duration, within: Duration) -> bool {
         let is_working = !self.is_silent(now);
-        let extra =
-            if is_working { self.transit.time_after(self.replica.responded_round()) } else { Duration::ZERO };
+        let extra = if is_working {
+            self.leadership.transit.time_after(self.replica.responded_round())
+        } else {
+            Duration::ZERO
+        };
         self.leads_quorum(common, now, within + extra)
     }
 
     pub(in crate::server) fn log_new_leader(&mut self, cx: &Cx) {
         let term = self.replica.term();
         // After a restart, the replica only remembers its vote.
-        let is_certain =
-            self.replica.is_leader() || self.leader_contact.is_some_and(|contact| contact.term == term);
+        let is_certain = self.replica.is_leader() || self.leadership.contact_in(term).is_some();
         let Some(leader) = self.replica.leader().filter(|_| is_certain && term != self.known.logged_term)
         else {
             return;
@@ -47,6 +49,14 @@ impl Member {
         self.known.logged_term = term;
         let name = self.known.name(leader);
         log_line(cx, Level::Info, LOG_TARGET, format_args!("{name} is the leader in term {term}"));
+    }
+
+    /// Restarts the timer if the Raft core has asked for that.
+    pub(in crate::server) fn review_timer(&mut self, common: &Common, cx: &mut Cx) {
+        if self.replica.take_timer_reset() {
+            self.leadership.timer.note_heard(cx.now());
+            self.restart_timer(common, cx);
+        }
     }
 
     pub(in crate::server) fn restart_timer(&mut self, common: &Common, cx: &mut Cx) {
@@ -57,18 +67,22 @@ impl Member {
         } else {
             election + jitter + self.persistence.vote_delay()
         };
-        self.timer.set(cx.now() + timeout);
+        self.leadership.timer.set(cx.now() + timeout);
     }
 
     /// Brings the next election forward if the node that has left or failed was the leader, and returns
     /// whether it was.
-    pub(in crate::server) fn on_peer_gone(&mut self, node: NodeId, common: &Common, cx: &Cx) -> bool {
-        self.last_forwarded.remove(&node);
+    pub(in crate::server) fn campaign_if_leader_is_gone(
+        &mut self,
+        node: NodeId,
+        common: &Common,
+        cx: &Cx,
+    ) -> bool {
         // The view changes before this notification, so a tick may already have forgotten the node's `Hello`.
         let was_leader =
             self.replica.leader().and_then(|leader| self.known.members.last_node(leader)) == Some(node);
         if was_leader {
-            self.leader_contact = None; // the next process with that disk does not lead
+            self.leadership.contact = None; // the next process with that disk does not lead
             self.campaign_without(node, Duration::ZERO, common, cx);
         }
         was_leader
@@ -89,7 +103,7 @@ impl Member {
     fn campaign_without(&mut self, leader: NodeId, delay: Duration, common: &Common, cx: &Cx) {
         let stagger = CAMPAIGN_STAGGER + common.lateness.per_round_trip();
         let delay = delay + stagger * self.voters_before_me(leader);
-        self.timer.set(self.timer.deadline().min(cx.now() + delay));
+        self.leadership.campaign_by(cx.now() + delay);
     }
 
     /// Returns the number of present voters with a lower disk id than ours, not counting `except`.
@@ -101,7 +115,7 @@ impl Member {
     /// Acts on the timer if it has expired: a leader sends heartbeats, and any other node considers a
     /// campaign.
     pub(in crate::server) fn check_timer(&mut self, common: &Common, cx: &mut Cx) {
-        if cx.now() < self.timer.deadline() {
+        if cx.now() < self.leadership.timer.deadline() {
             return;
         }
         self.restart_timer(common, cx);
@@ -111,7 +125,7 @@ impl Member {
         if self.replica.is_leader() {
             return self.replica.on_timeout();
         }
-        match self.replica.obstacle(|disk| self.is_voter_present(disk), &self.timer, cx.now()) {
+        match self.replica.obstacle(|disk| self.is_voter_present(disk), &self.leadership.timer, cx.now()) {
             None if self.may_campaign() => self.start_pre_vote(common, cx),
             Some(Obstacle::Founder) => warn_throttled(cx, LOG_TARGET, "founder", self.wait_for_founder()),
             None | Some(Obstacle::NoQuorum | Obstacle::MissingEntries) => {}

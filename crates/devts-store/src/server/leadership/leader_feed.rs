@@ -43,13 +43,6 @@ impl Drop for LeaderFeed {
     }
 }
 
-/// When this node last heard from a leader, and in which term.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::server) struct Contact {
-    pub(in crate::server) term: u64,
-    pub(in crate::server) at: Duration,
-}
-
 impl Server {
     pub(in crate::server) fn publish_leader(&mut self, cx: &Cx) {
         let leader = self.phase.member().and_then(|member| member.working_leader(&self.common, cx));
@@ -61,7 +54,7 @@ impl Member {
     /// Reports an election or a handover without waiting for the next tick. This is cheap while nothing
     /// changes.
     pub(in crate::server) fn publish_new_leader(&self, common: &mut Common, cx: &Cx) {
-        if common.leader_feed.term != self.replica.term() || self.has_yielded() {
+        if common.leader_feed.term != self.replica.term() || self.leadership.has_yielded() {
             let leader = self.working_leader(common, cx);
             common.leader_feed.publish(leader);
         }
@@ -73,13 +66,15 @@ impl Member {
         let is_local = disk == self.known.me;
         let works = if is_local {
             let within = adapt_timeout(ELECTION, common, cx);
-            self.serves_as_leader() && !self.has_yielded() && self.is_followed(common, cx.now(), within)
+            self.serves_as_leader()
+                && !self.leadership.has_yielded()
+                && self.is_followed(common, cx.now(), within)
         } else {
             let is_recent = |at| {
                 cx.now() < at + adapt_timeout(SILENCE, common, cx)
-                    || self.replica.awaits_entries(&self.timer, cx.now())
+                    || self.replica.awaits_entries(&self.leadership.timer, cx.now())
             };
-            self.leader_contact.is_some_and(|contact| contact.term == term && is_recent(contact.at))
+            self.leadership.contact_in(term).is_some_and(is_recent)
         };
         let node = self.leader(cx.id()).filter(|_| works)?;
         let member = cx.view().member(node)?.clone();

@@ -6,7 +6,6 @@
 //! election after a crash of that leader would have to wait.
 
 use super::election::adapt_timeout;
-use super::leader_feed::Contact;
 use crate::raft::campaign::{Opinion, Tally};
 use crate::raft::message::{FollowerQuery, LeadershipQuery, NewerLogQuery};
 use crate::server::Server;
@@ -129,10 +128,9 @@ impl Server {
 impl Member {
     /// Returns the leader that this follower has heard from within the given time.
     fn recent_leader(&self, within: Duration, cx: &Cx) -> Option<NodeId> {
-        let is_recent =
-            |contact: Contact| contact.term == self.replica.term() && cx.now() < contact.at + within;
+        let contact = self.leadership.contact_in(self.replica.term());
         self.leader(cx.id())
-            .filter(|_| !self.replica.is_leader() && self.leader_contact.is_some_and(is_recent))
+            .filter(|_| !self.replica.is_leader() && contact.is_some_and(|at| cx.now() < at + within))
     }
 
     /// Runs a pre-vote, and campaigns if that succeeds.
@@ -147,15 +145,15 @@ impl Member {
             timeout: adapt_timeout(CONFIRMED, common, cx),
         };
         let term = self.replica.term();
-        let heard_at = self.timer.heard_at();
+        let heard_at = self.leadership.heard_at();
         self.then(cx, pre_vote.run(Tally::new(&self.replica)), move |member, common, cx, tally: Tally| {
             if tally.is_leader_confirmed && member.replica.term() == term {
-                member.leader_contact = Some(Contact { term, at: cx.now() });
+                member.leadership.on_contact(term, cx.now());
             }
             // If the leader has left meanwhile, the voters campaign in turn instead.
             let has_leader_left = leader.is_some() && member.leader(cx.id()).is_none();
-            let is_current = member.timer.heard_at() == heard_at && !has_leader_left;
-            if is_current && tally.permits_campaign(&mut member.timer) {
+            let is_current = member.leadership.heard_at() == heard_at && !has_leader_left;
+            if is_current && tally.permits_campaign(&mut member.leadership.timer) {
                 member.replica.on_timeout();
                 member.advance(common, cx)?;
             }

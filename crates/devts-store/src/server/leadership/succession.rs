@@ -9,8 +9,11 @@
 //! Safety rests on the election alone. If a step takes too long, the leader appends again, and the successor
 //! no longer campaigns.
 
+use super::Leadership;
 use super::election::adapt_timeout;
 use crate::error::{StoreError, invalid};
+use crate::raft::members::Members;
+use crate::raft::replica::Replica;
 use crate::server::Server;
 use crate::server::common::Common;
 use crate::server::context::Cx;
@@ -45,7 +48,7 @@ pub(crate) struct YieldRequest {
 
 /// The state of a leader that has stopped appending.
 #[derive(Debug)]
-pub(in crate::server) struct Succession {
+pub(super) struct Succession {
     term: u64,
     successor: DiskId,
     started: Duration,
@@ -86,6 +89,32 @@ impl Succession {
     }
 }
 
+impl Leadership {
+    fn begin_succession(&mut self, succession: Succession) {
+        self.last_contested_term = Some(succession.term);
+        self.succession = Some(succession);
+    }
+
+    /// Returns whether this leader has agreed to be succeeded.
+    pub(super) fn has_yielded(&self) -> bool {
+        self.succession.as_ref().is_some_and(|succession| matches!(succession.stage, Stage::Yielded))
+    }
+
+    /// Agrees to a succession once the successor has caught up, and ends one that is over.
+    pub(in crate::server) fn review_succession(&mut self, replica: &Replica, members: &Members, cx: &Cx) {
+        let Some(succession) = &mut self.succession else { return };
+        let is_pending = replica.is_leader()
+            && replica.term() == succession.term
+            && cx.now() < succession.started + succession.pause()
+            && members.node(succession.successor).is_some();
+        if !is_pending {
+            self.succession.take().into_iter().for_each(Succession::end);
+        } else if replica.matched(succession.successor).min(replica.applied()) == replica.last().index {
+            succession.agree();
+        }
+    }
+}
+
 /// The result of one attempt to become the leader.
 #[derive(Debug)]
 pub(crate) enum Attempt {
@@ -107,7 +136,7 @@ impl Server {
         let (sender, attempt) = oneshot::channel();
         if let Some(member) = self.phase.member() {
             match member.outcome_without_request(&self.common, cx) {
-                _ if campaign.is_some() && campaign == member.last_contested_term => {
+                _ if campaign.is_some() && campaign == member.leadership.last_contested_term => {
                     _ = sender.send(Attempt::Leads)
                 }
                 Some(outcome) => _ = sender.send(outcome),
@@ -133,8 +162,7 @@ impl Server {
         let Some(successor) = successor else { return reply.send(None) };
         let first_step = member.step_timeout(&self.common, cx).min(MAX_STEP);
         let later_step = step.clamp(first_step, MAX_STEP);
-        member.last_contested_term = Some(term);
-        member.succession = Some(Succession {
+        member.leadership.begin_succession(Succession {
             term,
             successor,
             started: cx.now(),
@@ -162,7 +190,7 @@ impl Member {
     }
 
     fn outcome_without_request(&self, common: &Common, cx: &Cx) -> Option<Attempt> {
-        if self.serves_as_leader() && self.succession.is_none() {
+        if self.serves_as_leader() && !self.leadership.is_yielding() {
             Some(Attempt::Leads)
         } else if !cx.may_vote() {
             Some(Attempt::Failed(invalid::NON_VOTER))
@@ -205,25 +233,5 @@ impl Member {
             _ = outcome.send(attempt);
             member.advance(common, cx)
         });
-    }
-
-    /// Returns whether this leader has agreed to be succeeded.
-    pub(in crate::server) fn has_yielded(&self) -> bool {
-        self.succession.as_ref().is_some_and(|succession| matches!(succession.stage, Stage::Yielded))
-    }
-
-    /// Agrees to a succession once the successor has caught up, and ends one that is over.
-    pub(in crate::server) fn review_succession(&mut self, cx: &Cx) {
-        let Some(succession) = &mut self.succession else { return };
-        let replica = &self.replica;
-        let is_pending = replica.is_leader()
-            && replica.term() == succession.term
-            && cx.now() < succession.started + succession.pause()
-            && self.known.members.node(succession.successor).is_some();
-        if !is_pending {
-            self.succession.take().into_iter().for_each(Succession::end);
-        } else if replica.matched(succession.successor).min(replica.applied()) == replica.last().index {
-            succession.agree();
-        }
     }
 }

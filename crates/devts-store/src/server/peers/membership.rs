@@ -1,10 +1,9 @@
-//! Membership: peers exchange their disk ids, and the leader adjusts the voters to the nodes that are
-//! running.
+//! Membership: peers exchange their disk ids, a blank disk joins their store, and nodes that are gone are
+//! forgotten.
 
 use crate::raft::message::Hello;
 use crate::raft::placement::Placement;
 use crate::raft::replica::Replica;
-use crate::raft::voters::Reconfiguration;
 use crate::server::Server;
 use crate::server::context::Cx;
 use crate::server::life_cycle::known::peers_in_view;
@@ -34,8 +33,10 @@ impl Server {
     }
 
     fn on_peer_gone(&mut self, node: NodeId, cx: &mut Cx) {
-        let was_leader =
-            self.phase.member_mut().is_some_and(|member| member.on_peer_gone(node, &self.common, cx));
+        let was_leader = self.phase.member_mut().is_some_and(|member| {
+            member.last_forwarded.remove(&node);
+            member.campaign_if_leader_is_gone(node, &self.common, cx)
+        });
         self.phase.known_mut().members.forget(node);
         // The first voter campaigns now instead of at the next tick. This follows `forget`, because a
         // pre-vote must not count the old leader as present.
@@ -73,7 +74,7 @@ impl Server {
         }
         self.as_member(cx, |member, common, cx| {
             if member.should_start_first_election() {
-                member.timer.set(cx.now());
+                member.leadership.campaign_by(cx.now());
             }
             member.review_progress(common, cx);
             member.advance(common, cx)
@@ -144,19 +145,5 @@ impl Member {
                 missing.join(", ")
             )
         })
-    }
-
-    fn change_voters(&mut self, cx: &Cx) {
-        if !self.replica.is_leader() {
-            self.reconfiguration = Reconfiguration::default();
-            return;
-        }
-        if self.succession.is_some() {
-            return; // the successor has to catch up with a log that stands still
-        }
-        let present = self.present();
-        let handover = self.handover(cx).filter(|handover| handover.is_settled);
-        self.reconfiguration.unwell = self.unwell_peers(cx);
-        self.reconfiguration.rebalance(&mut self.replica, &self.known.members, &present, handover, cx);
     }
 }

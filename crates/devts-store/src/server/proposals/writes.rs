@@ -18,7 +18,7 @@ impl Member {
 
     /// Returns the reason why this node can append neither a write nor a command.
     pub(in crate::server) fn refusal_of_any_proposal(&self) -> Option<Refusal> {
-        if !self.serves_as_leader() || self.succession.is_some() {
+        if !self.serves_as_leader() || self.leadership.is_yielding() {
             return Some(Refusal::NotLeader);
         }
         self.persistence.is_full().then_some(Refusal::StorageFull)
