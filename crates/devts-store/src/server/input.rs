@@ -13,7 +13,7 @@ impl Server {
         self.common.lateness.on_tick(cx.now());
         if let Some(member) = self.phase.member_mut() {
             member.persistence.on_tick(cx.now());
-            member.writers.tick();
+            member.proposals.on_tick();
             member.check_timer(&self.common, cx);
             member.review_health(&mut self.common, cx);
             member.abdicate_if_unwell(&self.common, cx);

@@ -8,8 +8,7 @@ use super::life_cycle::known::Known;
 use super::machine::slices::Slices;
 use super::peers::reports::Reports;
 use super::persistence::Persistence;
-use super::proposals::commit_notice::Announcement;
-use super::proposals::timers::Ticker;
+use super::proposals::Proposals;
 use super::reads::restart::Restart;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::replica::Replica;
@@ -18,9 +17,6 @@ use crate::rules::health::Monitor;
 use crate::storage::journal::SharedJournal;
 use crate::storage::progress::Remembered;
 use crate::storage::retained::RetainedLog;
-use crate::waiters::writers::Writers;
-use devts::NodeId;
-use devts_proto::sorted::SortedMap;
 
 /// All of this except `known` is dropped when the journal is closed.
 #[derive(Debug)]
@@ -38,11 +34,7 @@ pub(super) struct Member {
     pub(super) reports: Reports,
     pub(super) transfers: Transfers,
 
-    pub(super) writers: Writers,
-    /// The term and the id of the last command of each peer, if its whole batch was appended.
-    pub(super) last_forwarded: SortedMap<NodeId, (u64, u64)>,
-    pub(super) announcement: Announcement,
-    pub(super) ticker: Ticker,
+    pub(super) proposals: Proposals,
     pub(super) health: Monitor,
 }
 
@@ -78,10 +70,7 @@ impl Member {
             reports,
             transfers: Transfers::default(),
 
-            writers: Writers::default(),
-            last_forwarded: SortedMap::new(),
-            announcement: Announcement::default(),
-            ticker: Ticker::default(),
+            proposals: Proposals::default(),
             health: Monitor::default(),
         }
     }

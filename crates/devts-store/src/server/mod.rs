@@ -40,7 +40,6 @@ use crate::machine::running::RunningMachine;
 use crate::raft::replica::Replica;
 use crate::storage::map::{Map, Versioned};
 use crate::waiters::watchers::Change;
-use crate::waiters::writers::Writers;
 use common::Common;
 pub(crate) use common::max_calls;
 use context::Cx;
@@ -156,11 +155,6 @@ impl Server {
 
     pub(crate) fn machine_type(&self) -> MachineType {
         self.common.machine_type
-    }
-
-    /// Returns the writes that wait for the Raft log, if this node has one.
-    pub(crate) fn writers(&mut self) -> Option<&mut Writers> {
-        self.phase.member_mut().map(|member| &mut member.writers)
     }
 
     pub(crate) fn jobs(&mut self) -> &mut ScheduledJobs {

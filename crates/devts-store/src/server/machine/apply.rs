@@ -90,7 +90,7 @@ impl Member {
             establish(&mut self.known.vocabulary, &applied.effect, &common.machine);
             common.host.apply(&applied, replica, &mut common.machine, started, cx)?;
             bytes += applied.len.max(MIN_ENTRY_BYTES);
-            self.writers.respond(&applied);
+            self.proposals.on_applied(&applied);
             common.watchers.applied(&applied);
             count += 1;
             // Reading the clock after each entry would cost as much as a cheap command.

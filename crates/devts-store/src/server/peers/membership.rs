@@ -34,7 +34,7 @@ impl Server {
 
     fn on_peer_gone(&mut self, node: NodeId, cx: &mut Cx) {
         let was_leader = self.phase.member_mut().is_some_and(|member| {
-            member.last_forwarded.remove(&node);
+            member.proposals.on_peer_gone(node);
             member.campaign_if_leader_is_gone(node, &self.common, cx)
         });
         self.phase.known_mut().members.forget(node);

@@ -11,7 +11,6 @@ use crate::server::life_cycle::phase::Fault;
 use crate::server::member::Member;
 use crate::storage::journal::{Records, StartedCheckpoint, write};
 use crate::support::logging::log_line;
-use crate::waiters::writers::Writers;
 use devts::rt::is_full;
 use devts::toolkit::unblock_disk;
 use log::Level;
@@ -133,9 +132,9 @@ impl Member {
     fn on_disk_full(&mut self, error: &io::Error, common: &Common, cx: &Cx) {
         if !self.persistence.is_full() {
             log_line(cx, Level::Error, LOG_TARGET, "the store's disk is full, waiting for free space");
-            // This node sends nothing now, so another one will soon be elected. The pending writes may never
-            // be committed, so drop their replies.
-            self.writers = Writers::default();
+            // This node sends nothing now, so another one will soon be elected, and the pending writes may
+            // never be committed.
+            self.proposals.abandon_writes();
         }
         self.give_up_retained_log(error, common, cx);
         self.persistence.wait_for_space(cx);

@@ -80,7 +80,7 @@ impl Server {
         NextBatch { after, mut batch }: NextBatch,
         cx: &mut Cx,
     ) -> BatchResponse {
-        let last = self.phase.member().and_then(|member| member.last_forwarded.get(&cx.from()));
+        let last = self.phase.member().and_then(|member| member.proposals.last_forwarded.get(&cx.from()));
         if last != Some(&(batch.term, after)) {
             batch.values.clear(); // the response then returns all commands to the sender
         }
@@ -98,10 +98,10 @@ impl Member {
         let count = values.len();
         let last_id = values.last().and_then(|payload| Some(Envelope::decode(payload)?.id));
         let response = self.append_commands(cx.from(), term, values, common);
-        response.last.inspect(|last| self.announcement.on_forwarded(*last));
+        response.last.inspect(|last| self.proposals.commit_notice.on_forwarded(*last));
         match last_id.filter(|_| response.count == count) {
-            Some(id) => self.last_forwarded.insert(cx.from(), (term, id)),
-            None => self.last_forwarded.remove(&cx.from()),
+            Some(id) => self.proposals.last_forwarded.insert(cx.from(), (term, id)),
+            None => self.proposals.last_forwarded.remove(&cx.from()),
         };
         response
     }
@@ -118,7 +118,7 @@ impl Member {
         let mut refused = self.refusal_of_any_proposal().or_else(|| common.host.backlog_refusal());
         let mut count = 0;
         let mut bytes = 0;
-        let loads = self.writers.command_loads();
+        let loads = self.proposals.writers.command_loads();
         let space = self.persistence.volume().capacity(loads.total().bytes + common.host.backlog_bytes());
         for payload in payloads {
             // The caller's node checks this too, but may learn of it later.
@@ -137,7 +137,7 @@ impl Member {
             self.replica.propose(proposal).expect("only a leader admits proposals");
         }
         let last = self.replica.last();
-        self.writers.add_commands(sender, last, count, bytes);
+        self.proposals.writers.add_commands(sender, last, count, bytes);
         let is_leader = self.replica.is_leader() && self.replica.term() == term;
         BatchResponse { count, refused, last: is_leader.then_some(last.index) }
     }

@@ -4,6 +4,7 @@
 //! busy store the next append carries it in a moment, and a further round of messages would only delay that
 //! append.
 
+use crate::raft::replica::Replica;
 use crate::server::context::Cx;
 use crate::server::member::Member;
 use crate::storage::record::Position;
@@ -16,16 +17,38 @@ const BUSY: Duration = Duration::from_millis(5);
 const DELAY: Duration = Duration::from_millis(3);
 
 #[derive(Debug, Default)]
-pub(in crate::server) struct Announcement {
+pub(super) struct CommitNotice {
     /// The last index that this leader has reported in response to the commands of a follower.
     forwarded_until: u64,
     busy_until: Duration,
     is_scheduled: bool,
 }
 
-impl Announcement {
-    pub(in crate::server) fn on_forwarded(&mut self, index: u64) {
+/// When a notice is to be sent.
+enum Due {
+    Now,
+    AfterDelay,
+}
+
+impl CommitNotice {
+    pub(super) fn on_forwarded(&mut self, index: u64) {
         self.forwarded_until = index;
+    }
+
+    /// Returns `None` if the entries that follow `after` need no notice, or one is already scheduled.
+    fn on_applied(&mut self, after: Position, replica: &Replica, cx: &Cx) -> Option<Due> {
+        // A follower holds back its next commands until it has applied those that it has sent, or else an
+        // entry of the new term.
+        let is_awaited = after.index < self.forwarded_until || after.term < replica.term();
+        if !is_awaited && replica.map().machine.last() <= after.index {
+            return None; // a write to the map gets its outcome in the leader's response
+        }
+        let now = cx.now();
+        let is_busy = now < std::mem::replace(&mut self.busy_until, now + BUSY);
+        if is_awaited || !is_busy {
+            return Some(Due::Now);
+        }
+        (!std::mem::replace(&mut self.is_scheduled, true)).then_some(Due::AfterDelay)
     }
 }
 
@@ -35,23 +58,14 @@ impl Member {
         if !self.replica.is_leader() {
             return;
         }
-        let announcement = &mut self.announcement;
-        // A follower holds back its next commands until it has applied those that it has sent, or else an
-        // entry of the new term.
-        let is_awaited = after.index < announcement.forwarded_until || after.term < self.replica.term();
-        if !is_awaited && self.replica.map().machine.last() <= after.index {
-            return; // a write to the map gets its outcome in the leader's response
-        }
-        let now = cx.now();
-        let is_busy = now < std::mem::replace(&mut announcement.busy_until, now + BUSY);
-        if is_awaited || !is_busy {
-            self.replica.broadcast_commit();
-        } else if !std::mem::replace(&mut announcement.is_scheduled, true) {
-            self.then(cx, cx.sleep(DELAY), |member, common, cx, ()| {
-                member.announcement.is_scheduled = false;
+        match self.proposals.commit_notice.on_applied(after, &self.replica, cx) {
+            None => {}
+            Some(Due::Now) => self.replica.broadcast_commit(),
+            Some(Due::AfterDelay) => self.then(cx, cx.sleep(DELAY), |member, common, cx, ()| {
+                member.proposals.commit_notice.is_scheduled = false;
                 member.replica.broadcast_commit();
                 member.advance(common, cx)
-            });
+            }),
         }
     }
 }

@@ -1,9 +1,73 @@
-//! How writes, commands and ticks get into the Raft log.
+//! `Proposals`: how [`writes`], [`commands`] and the ticks of [`timers`] get into the Raft log.
+//!
+//! A node sends the commands of its callers once they pass [`admission`]. The leader appends them, and
+//! keeps these invariants:
+//!
+//! * Every appended write and command counts against its sender's share until its entry is applied or
+//!   replaced, and a write gets at most one response.
+//! * A batch that was sent ahead is appended only directly after the previous batch of its sender, so the
+//!   commands of a node keep their order.
+//! * At most one batch of ticks is in the log unapplied.
 
 mod admission;
 pub(crate) mod commands;
-pub(super) mod commit_notice;
+mod commit_notice;
 mod confirmation;
-pub(super) mod timers;
+mod timers;
 pub(super) mod upgrades;
 mod writes;
+
+use super::Server;
+use crate::raft::replica::Applied;
+use crate::storage::record::Position;
+use crate::waiters::writers::Writers;
+use commit_notice::CommitNotice;
+use devts::NodeId;
+use devts_proto::sorted::SortedMap;
+use timers::Ticker;
+
+#[derive(Debug, Default)]
+pub(super) struct Proposals {
+    writers: Writers,
+    /// The term and the id of the last command of each peer, if its whole batch was appended.
+    last_forwarded: SortedMap<NodeId, (u64, u64)>,
+    commit_notice: CommitNotice,
+    ticker: Ticker,
+}
+
+impl Proposals {
+    /// Returns the number of writes that wait for their outcome.
+    pub(super) fn waiting_writes(&self) -> usize {
+        self.writers.len()
+    }
+
+    pub(super) fn on_tick(&mut self) {
+        self.writers.tick();
+    }
+
+    /// Responds to the write that this entry has applied or replaced.
+    pub(super) fn on_applied(&mut self, applied: &Applied) {
+        self.writers.respond(applied);
+    }
+
+    /// Drops the writes up to the end of a snapshot, whose outcome this node cannot know.
+    pub(super) fn on_snapshot(&mut self, end: Position) {
+        self.writers.forget(end);
+    }
+
+    /// Drops the replies of all pending writes, which leaves their outcome unknown.
+    pub(super) fn abandon_writes(&mut self) {
+        self.writers = Writers::default();
+    }
+
+    pub(super) fn on_peer_gone(&mut self, node: NodeId) {
+        self.last_forwarded.remove(&node);
+    }
+}
+
+impl Server {
+    /// Returns the writes that wait for the Raft log, if this node has one.
+    pub(crate) fn writers(&mut self) -> Option<&mut Writers> {
+        self.phase.member_mut().map(|member| &mut member.proposals.writers)
+    }
+}

@@ -8,6 +8,7 @@ use super::upgrades::Obstacle;
 use crate::machine::envelope::Envelope;
 use crate::machine::running::RunningMachine;
 use crate::raft::members::short;
+use crate::raft::replica::Replica;
 use crate::server::Server;
 use crate::server::common::Common;
 use crate::server::context::Cx;
@@ -36,11 +37,19 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a node needs to fire timers while it is the leader.
 #[derive(Debug, Default)]
-pub(crate) struct Ticker {
+pub(super) struct Ticker {
     /// The position of the last tick that this node has appended.
     last_tick: Position,
     is_querying: bool,
     retry_at: Duration,
+}
+
+impl Ticker {
+    /// Returns whether the next batch may be prepared.
+    fn is_ready(&self, replica: &Replica, now: Duration) -> bool {
+        let is_in_flight = self.last_tick.term == replica.term() && self.last_tick.index > replica.applied();
+        !is_in_flight && !self.is_querying && now >= self.retry_at
+    }
 }
 
 impl Server {
@@ -73,9 +82,7 @@ impl Server {
 impl Member {
     fn fire_timers(&mut self, common: &mut Common, cx: &mut Cx) -> Result<(), Fault> {
         let Some(time) = self.time_for_ticks(common, cx) else { return Ok(()) };
-        let Ticker { last_tick, is_querying, retry_at, .. } = self.ticker;
-        let is_in_flight = last_tick.term == self.replica.term() && last_tick.index > self.replica.applied();
-        if is_in_flight || is_querying || cx.now() < retry_at {
+        if !self.proposals.ticker.is_ready(&self.replica, cx.now()) {
             return Ok(());
         }
         let commands = due_commands(&common.machine, time);
@@ -108,14 +115,14 @@ impl Member {
             }
             Some(Obstacle::Unconfirmed(peers)) => peers,
         };
-        self.ticker.is_querying = true;
+        self.proposals.ticker.is_querying = true;
         let node = Cluster::clone(cx);
         let query = async move {
             let outcome = confirm(&node, &commands, peers, &mut confirmed, QUERY_TIMEOUT).await;
             (describe_objection(outcome), commands, confirmed)
         };
         self.then(cx, query, move |member, common, cx, (objection, commands, confirmed)| {
-            member.ticker.is_querying = false;
+            member.proposals.ticker.is_querying = false;
             match objection {
                 // A node may have restarted with another binary in the meantime.
                 None => member.fire_once_confirmed(commands, confirmed, time, common, cx)?,
@@ -127,7 +134,7 @@ impl Member {
     }
 
     fn hold_timers(&mut self, why: &str, common: &Common, cx: &Cx) {
-        self.ticker.retry_at = cx.now() + QUERY_TIMEOUT;
+        self.proposals.ticker.retry_at = cx.now() + QUERY_TIMEOUT;
         let text = format!("the timers of `{}` are held back: {why}", common.machine_type.name);
         warn_throttled(cx, LOG_TARGET, "held timers", text);
     }
@@ -148,7 +155,7 @@ impl Member {
     ) -> Result<(), Fault> {
         let ticks = (0..count).map(|_| Envelope { id: cx.random(), time, command: None }.encode()).collect();
         if self.append_commands(cx.id(), self.replica.term(), ticks, common).count > 0 {
-            self.ticker.last_tick = self.replica.last();
+            self.proposals.ticker.last_tick = self.replica.last();
         }
         self.advance(common, cx)
     }

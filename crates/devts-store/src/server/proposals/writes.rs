@@ -31,7 +31,7 @@ impl Member {
             .or_else(|| {
                 (adds_data && self.persistence.volume().is_store_full()).then_some(Refusal::StorageFull)
             })
-            .or_else(|| self.writers.refusal(write, sender, replicas, self.replica.map()))
+            .or_else(|| self.proposals.writers.refusal(write, sender, replicas, self.replica.map()))
     }
 
     /// Returns the number of replicas that share this leader's capacity for uncommitted entries.
@@ -64,7 +64,7 @@ impl Server {
         }
         let writer = Writer::new(&write, cx.from(), reply);
         let at = member.replica.propose(write.into()).expect("only a leader admits proposals");
-        member.writers.add(at, writer);
+        member.proposals.writers.add(at, writer);
         self.advance(cx);
         Some(at)
     }

@@ -295,7 +295,7 @@ impl Member {
     ) -> Result<(), Fault> {
         let replica = &self.replica;
         common.watchers.replaced(&old, replica.map(), replica.applied());
-        self.writers.forget(replica.applied_at());
+        self.proposals.on_snapshot(replica.applied_at());
         let decode = || DecodedMachine::of(common.machine_type, &mut replica.map().machine.clone());
         let loaded = loaded.take().map_or_else(decode, Ok).map_err(Fault::Halt)?;
         self.replace_state(loaded, common, cx);

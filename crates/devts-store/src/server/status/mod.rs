@@ -139,7 +139,7 @@ impl Server {
             voters: voters.voters.len() as u64,
             term: self.term(),
             applied: self.applied(),
-            waiting: member.map_or(0, |member| member.writers.len() as u64),
+            waiting: member.map_or(0, |member| member.proposals.waiting_writes() as u64),
             holds: self.common.ownerships.iter().filter(|ownership| !ownership.has_ended()).count() as u64,
             leases: Vec::new(),
             availability: None,
