@@ -61,7 +61,7 @@ impl Member {
         assert_ordered(&[applied, ("end of the journal", replica.applicable())]);
 
         // Peers would take a disk that has reported more than it holds for an old copy.
-        let reported = self.reports.durable();
+        let reported = self.peers.durable();
         assert_ordered(&[("reported index", reported.index), ("end of the journal", replica.applicable())]);
         assert_ordered(&[("reported term", reported.term), ("term", replica.term())]);
 

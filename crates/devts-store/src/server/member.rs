@@ -6,7 +6,7 @@ use super::leadership::Leadership;
 use super::life_cycle::epoch::{Epoch, MemberTurn};
 use super::life_cycle::known::Known;
 use super::machine::slices::Slices;
-use super::peers::reports::Reports;
+use super::peers::Peers;
 use super::persistence::Persistence;
 use super::proposals::Proposals;
 use super::reads::restart::Restart;
@@ -31,9 +31,8 @@ pub(super) struct Member {
 
     pub(super) persistence: Persistence,
     pub(super) leadership: Leadership,
-    pub(super) reports: Reports,
+    pub(super) peers: Peers,
     pub(super) transfers: Transfers,
-
     pub(super) proposals: Proposals,
     pub(super) health: Monitor,
 }
@@ -54,9 +53,9 @@ impl Member {
         origin: Origin,
         remembered: Remembered,
     ) -> Member {
-        let (reports, retained) = match origin {
-            Origin::Disk(retained) => (Reports::of_reopened_disk(&replica, remembered), Some(retained)),
-            Origin::Bootstrap => (Reports::of_new_disk(remembered), None),
+        let (peers, retained) = match origin {
+            Origin::Disk(retained) => (Peers::of_reopened_disk(&replica, remembered), Some(retained)),
+            Origin::Bootstrap => (Peers::of_new_disk(remembered), None),
         };
         Member {
             epoch: Epoch::default(),
@@ -67,7 +66,7 @@ impl Member {
             applying: Slices::default(),
             restart: Restart::default(),
             leadership: Leadership::default(),
-            reports,
+            peers,
             transfers: Transfers::default(),
 
             proposals: Proposals::default(),

@@ -212,7 +212,7 @@ impl Server {
                 let text = format!("the store's disk failed, reopening it: {error}");
                 log_line(cx, Level::Error, LOG_TARGET, text);
                 if let Some(member) = self.phase.member() {
-                    self.common.index_before_failure = member.reports.durable().index;
+                    self.common.index_before_failure = member.peers.durable().index;
                 }
                 self.close(Closure::Failed, cx);
                 self.reopen_after(REOPEN_DELAY, cx);

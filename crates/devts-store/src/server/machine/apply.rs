@@ -27,7 +27,7 @@ impl Member {
         cx: &mut Cx,
     ) -> Result<(), Fault> {
         let effects = self.replica.take_effects();
-        self.reports.persisted(effects.progress, effects.tail);
+        self.peers.on_persisted(effects.progress, effects.tail);
         for disk in effects.lost_data {
             let text = format!(
                 "the disk of {} has lost writes that it had acknowledged; sending them again. It was either \

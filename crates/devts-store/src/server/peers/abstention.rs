@@ -95,7 +95,7 @@ impl Member {
         if let Body::RequestVote { last } = packet.body
             && !self.voter().may_vote_for(packet.from, last)
         {
-            self.reports.hold_vote(packet);
+            self.peers.hold_vote(packet);
             return None;
         }
         // The disk has forgotten that this term is over, and must not help its leader to commit. It may be
@@ -121,9 +121,9 @@ impl Member {
         let leader = self.leader(cx.id());
         let Some(abstention) = &mut self.known.rollback.abstention else { return };
         if let Some(target) = abstention.target {
-            if self.reports.durable().index >= target {
+            if self.peers.durable().index >= target {
                 self.known.rollback.abstention = None;
-                self.reports.forget_loss(self.known.me);
+                self.peers.forget_loss(self.known.me);
                 log_line(cx, Level::Info, LOG_TARGET, "this node has caught up, and votes again");
             }
             return;
