@@ -801,7 +801,7 @@ TESTED = [
      "is_disk_slow: self.disk.is_slow(write, now),", "is_disk_slow: self.disk.is_slow(write, now) && false,",
      "a leader with a slow disk delays every commit",
      "-p devts-store --test it leader_with_a_slow_disk_hands_over"),
-    ("busy-engine-hands-over", f"{STORE}/server/health/mod.rs",
+    ("busy-engine-hands-over", f"{STORE}/server/health/duties.rs",
      "(hinders_log && !self.health.is_on_probation())", "(hinders_log || !self.health.is_on_probation())",
      "each compaction of the leader's engine causes an election",
      "-p devts-store --test it leader_whose_engine_is_busy_keeps_the_leadership_and_its_vote_until_it_has_failed"),

@@ -132,8 +132,7 @@ impl Server {
     }
 
     pub(crate) fn is_disk_full(&self) -> bool {
-        self.phase.member().is_some_and(|member| member.persistence.is_full())
-            || self.common.host.is_disk_full()
+        self.common.is_disk_full(self.phase.member())
     }
 
     /// Streams the later changes of all keys that start with `prefix`.

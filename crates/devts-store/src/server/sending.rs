@@ -1,37 +1,31 @@
 //! Sends the replica's packets, also while it writes.
 
 use super::context::Cx;
+use super::health::duties::Duty;
 use super::member::Member;
 use crate::raft::message::Packet;
 use crate::raft::replica::Packets;
 use crate::storage::record::DiskId;
 use crate::support::logging::warn_throttled;
 use devts::errors::SendError;
-use std::time::Duration;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::apply";
 
 impl Member {
-    /// Returns whether the disk is full or hung. The node then neither leads nor follows, so that its peers
-    /// elect another one.
-    pub(super) fn is_silent(&self, now: Duration) -> bool {
-        self.persistence.is_full() || self.persistence.may_hang(now)
-    }
-
     /// Returns whether a leader sends new entries now, instead of gathering them for its next write.
     pub(super) fn should_replicate(&mut self, cx: &Cx) -> bool {
         if self.persistence.is_idle() {
             return true;
         }
         let now = cx.now();
-        !self.is_silent(now)
+        self.may(Duty::Replicate, now)
             && !self.leadership.holds_back_entries(now)
             && self.persistence.should_overlap(cx)
     }
 
     /// Sends the packets that need not wait any longer.
     pub(super) fn send_due_packets(&mut self, cx: &mut Cx) {
-        if !self.replica.has_packets() || self.is_silent(cx.now()) {
+        if !self.replica.has_packets() || !self.may(Duty::Replicate, cx.now()) {
             return;
         }
         if !self.replica.has_unsent_entries() || self.should_replicate(cx) {

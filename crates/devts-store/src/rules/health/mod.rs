@@ -125,6 +125,11 @@ impl Monitor {
         self.lag.get(now)
     }
 
+    /// Returns whether the replica should act on a lag that is long by any measure, whatever its peers do.
+    pub(crate) fn hangs(&self, now: Duration) -> bool {
+        !self.observed.only_reports && self.lag(now) >= HANGS_AFTER
+    }
+
     /// Returns whether a starting replica has yet to catch up with its peers.
     pub(crate) fn is_catching_up(&self, now: Duration) -> bool {
         !self.observed.only_reports && self.do_most_peers_serve(now) && self.lag.trails()

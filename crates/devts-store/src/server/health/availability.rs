@@ -1,6 +1,7 @@
 //! Reports when the store survives fewer failures than its settings and its number of nodes suggest, and
 //! other problems that need an operator.
 
+use super::duties::Duty;
 use crate::raft::members::short;
 use crate::raft::quorum::quorum_of;
 use crate::raft::spread::survives_zone_loss;
@@ -47,12 +48,12 @@ impl Member {
             return Availability { problem: Some(problem), ..Availability::default() };
         }
         let present = self.present_without_non_voters();
-        let is_full = self.persistence.is_full() || common.host.is_disk_full();
-        let can_work = !is_full && common.host.has_state(&self.replica);
         let works = |disk: &DiskId| {
-            let is_broken = *disk == self.known.me && !can_work;
-            let is_behind = self.state_of(*disk, cx) >= State::Behind;
-            present.contains(disk) && !is_broken && !is_behind && !self.abstains(*disk, cx.now())
+            let is_fit = match *disk == self.known.me {
+                true => self.may(Duty::CountAsAvailable(common), cx.now()),
+                false => self.state_of(*disk, cx) < State::Behind && !self.abstains(*disk, cx.now()),
+            };
+            is_fit && present.contains(disk)
         };
         let (working, broken): (Vec<DiskId>, Vec<DiskId>) = voters.iter().copied().partition(works);
         let quorum = quorum_of(voters.len());

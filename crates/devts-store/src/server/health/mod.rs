@@ -1,6 +1,7 @@
 //! Feeds the [`Monitor`](crate::rules::health::Monitor) of a member, and reports its state.
 
 pub(super) mod availability;
+pub(super) mod duties;
 pub(super) mod readiness;
 
 use super::common::Common;
@@ -128,22 +129,6 @@ impl Member {
             self.present_peers().into_iter().filter(move |disk| self.state_of(*disk, cx) >= state).collect()
         };
         Unwell { all: from(State::Slow), failed: from(State::Failed) }
-    }
-
-    /// Returns whether this node, as the leader, should ask a peer to take over.
-    ///
-    /// A disk machine that is behind does not hinder the log, until its backlog is full. That refuses the
-    /// commands of all nodes, so it counts even if most peers have such a backlog too.
-    pub(super) fn should_hand_over(&self, common: &Common, cx: &Cx) -> bool {
-        let host = &common.host;
-        let is_clogged = host.backlog_refusal().is_some();
-        let hinders_log = host.applies_in_turns() || is_clogged || !self.is_machine_behind(common);
-        let is_unwell = match self.health.state() {
-            State::Well => is_clogged && self.health.lag(cx.now()) >= HANGS_AFTER && !only_reports(cx),
-            State::Behind => self.health.is_slow() || (hinders_log && !self.health.is_on_probation()),
-            State::Slow | State::Failed => true,
-        };
-        is_unwell || host.is_broken(&self.replica, cx.now())
     }
 
     /// Returns what this replica has been waiting for, if that takes so long that its calls fail.

@@ -4,11 +4,12 @@
 //! all leave the load balancer, although most requests need no store. A problem of this node alone makes the
 //! instance unable to serve, so that requests go to the others.
 
+use super::duties::Duty;
 use crate::server::Server;
 use crate::server::context::Cx;
 use crate::server::life_cycle::phase::Closure;
 use crate::server::member::Member;
-use devts::__private::health::{FAILS_AFTER, State};
+use devts::__private::health::FAILS_AFTER;
 use std::time::Duration;
 
 /// How long a starting node keeps its instance from serving while it hears of no leader. It covers the
@@ -99,24 +100,22 @@ impl Server {
 
     /// Returns why requests must not go to this instance.
     fn own_problem(&self, cx: &Cx) -> Option<String> {
-        let member = self.phase.member();
+        let unfit = self.phase.member().filter(|member| !member.may(Duty::Serve(&self.common), cx.now()));
         let fixed_text = match self.phase.closure() {
             Some(Closure::Failed) => Some("the store's disk has failed"),
             Some(Closure::Halted) => Some("the store is stopping after an error; see the log"),
-            _ if member.is_some_and(|member| member.persistence.is_full()) => {
-                Some("the store's disk is full")
-            }
+            _ if unfit.is_some_and(|member| member.persistence.is_full()) => Some("the store's disk is full"),
             _ if self.is_superseded() => {
                 Some("its store is superseded by another one in the cluster; see the log")
             }
             _ => self.interrupted_restore(cx),
         };
-        let is_behind = |member: &&Member| member.health.state() >= State::Behind;
+
         fixed_text
             .map(String::from)
             .or_else(|| self.doubt_about_data(cx))
             .or_else(|| self.common.host.problem(self.phase.replica()))
-            .or_else(|| member.filter(is_behind)?.why_unwell(&self.common, cx))
+            .or_else(|| unfit?.why_unwell(&self.common, cx))
     }
 
     /// Returns whether the node is waiting for a step that has not timed out.

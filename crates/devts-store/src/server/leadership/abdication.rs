@@ -9,6 +9,7 @@ use crate::raft::timer::HEARTBEAT;
 use crate::server::Server;
 use crate::server::common::Common;
 use crate::server::context::Cx;
+use crate::server::health::duties::Duty;
 use crate::server::member::Member;
 use crate::support::logging::log_line;
 use devts::__private::health::State;
@@ -73,7 +74,7 @@ impl Member {
     /// Asks a voter to campaign, if this node leads and should not.
     pub(in crate::server) fn abdicate_if_unwell(&mut self, common: &Common, cx: &Cx) {
         let replica = &self.replica;
-        if !self.should_hand_over(common, cx) {
+        if self.may(Duty::KeepLeading(common), cx.now()) {
             self.leadership.abdication.terms = 0;
             return;
         }

@@ -4,6 +4,7 @@ use crate::raft::campaign::Obstacle;
 use crate::raft::timer::{ELECTION, HEARTBEAT};
 use crate::server::common::Common;
 use crate::server::context::Cx;
+use crate::server::health::duties::Duty;
 use crate::server::member::Member;
 use crate::storage::record::DiskId;
 use crate::support::logging::{log_line, warn_throttled};
@@ -29,7 +30,7 @@ impl Member {
     /// Like [`Member::leads_quorum`], but also holds while the followers cannot confirm this leader because
     /// its heartbeats are queued behind large appends.
     pub(in crate::server) fn is_followed(&self, common: &Common, now: Duration, within: Duration) -> bool {
-        let is_working = !self.is_silent(now);
+        let is_working = self.may(Duty::Replicate, now);
         let extra = if is_working {
             self.leadership.transit.time_after(self.replica.responded_round())
         } else {
@@ -119,7 +120,7 @@ impl Member {
             return;
         }
         self.restart_timer(common, cx);
-        if self.persistence.is_full() {
+        if !self.may(Duty::Lead, cx.now()) {
             return;
         }
         if self.replica.is_leader() {
@@ -150,11 +151,11 @@ impl Member {
     /// The caller must have no peer in its view. With peers, the timeout gives them time to reveal that this
     /// disk is an old copy, or that the cluster has another store. The same applies to learners that have not
     /// reconnected yet.
-    pub(in crate::server) fn lead_if_only_voter(&mut self) {
+    pub(in crate::server) fn lead_if_only_voter(&mut self, now: Duration) {
         let replica = &self.replica;
         let is_alone =
             replica.voters().learners.is_empty() && replica.is_quorum(|disk| disk == self.known.me);
-        if is_alone && !replica.is_leader() && !self.persistence.is_full() {
+        if is_alone && !replica.is_leader() && self.may(Duty::Lead, now) {
             self.replica.on_timeout();
         }
     }

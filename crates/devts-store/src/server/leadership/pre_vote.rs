@@ -11,6 +11,7 @@ use crate::raft::message::{FollowerQuery, LeadershipQuery, NewerLogQuery};
 use crate::server::Server;
 use crate::server::common::Common;
 use crate::server::context::Cx;
+use crate::server::health::duties::Duty;
 use crate::server::member::Member;
 use crate::storage::record::{DiskId, Position};
 use crate::support::attempt::first;
@@ -119,7 +120,7 @@ impl Server {
     /// Responds to a [`NewerLogQuery`].
     pub(crate) fn knows_better_candidate(&self, last: Position, now: Duration) -> bool {
         self.phase.member().is_some_and(|member| {
-            !member.is_silent(now)
+            member.may(Duty::Replicate, now)
                 && member.replica.knows_better_candidate(last, |disk| member.is_voter_present(disk))
         })
     }

@@ -17,10 +17,10 @@ use crate::raft::replica::Replica;
 use crate::server::Server;
 use crate::server::common::Common;
 use crate::server::context::Cx;
+use crate::server::health::duties::Duty;
 use crate::server::member::Member;
 use crate::storage::record::DiskId;
 use crate::support::logging::log_line;
-use devts::__private::health::State;
 use devts::Event;
 use devts::handlers::Reply;
 use futures_channel::oneshot;
@@ -182,11 +182,8 @@ impl Member {
     /// Returns whether this node may start an election although the leader of `term` is running.
     pub(in crate::server) fn may_succeed(&self, term: u64, common: &Common, now: Duration) -> bool {
         let replica = &self.replica;
-        let can_lead = self.health.state() < State::Behind
-            && common.host.can_take_over(self, now)
-            && !self.persistence.is_full();
         let is_eligible = replica.term() == term && replica.is_current() && replica.is_voter(self.known.me);
-        can_lead && is_eligible && !replica.is_leader() && self.may_campaign()
+        self.may(Duty::TakeOver(common), now) && is_eligible && !replica.is_leader() && self.may_campaign()
     }
 
     fn outcome_without_request(&self, common: &Common, cx: &Cx) -> Option<Attempt> {
@@ -199,8 +196,8 @@ impl Member {
         } else if cx.is_draining() {
             Some(Attempt::Failed(invalid::DRAINING))
         } else {
-            let is_fit =
-                self.health.state() == State::Well && self.may_succeed(self.replica.term(), common, cx.now());
+            let is_fit = self.may(Duty::TakeOverOnRequest(common), cx.now())
+                && self.may_succeed(self.replica.term(), common, cx.now());
             (!is_fit).then_some(Attempt::Declined)
         }
     }

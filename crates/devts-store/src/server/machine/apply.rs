@@ -2,6 +2,7 @@
 
 use crate::server::common::Common;
 use crate::server::context::Cx;
+use crate::server::health::duties::Duty;
 use crate::server::life_cycle::phase::Fault;
 use crate::server::member::Member;
 use crate::server::proposals::upgrades::establish;
@@ -41,7 +42,7 @@ impl Member {
         self.apply(effects.commit, common, cx)?;
         for follower in effects.snapshots {
             // A follower that gets none is noticed again at its next response.
-            if !self.is_silent(cx.now()) {
+            if self.may(Duty::Replicate, cx.now()) {
                 self.send_snapshot(follower, common, cx);
             }
         }

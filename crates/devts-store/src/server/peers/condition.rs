@@ -8,6 +8,7 @@ use super::reports::INTERVAL;
 use crate::rules::space::Supply;
 use crate::server::common::Common;
 use crate::server::context::Cx;
+use crate::server::health::duties::Duty;
 use crate::server::member::Member;
 use crate::storage::record::DiskId;
 use devts::__private::health::{HANGS_AFTER, State, announced_state};
@@ -63,9 +64,7 @@ impl Member {
     /// hung, or is still missing committed entries.
     pub(in crate::server) fn is_stalled(&self, disk: DiskId, now: Duration) -> bool {
         if disk == self.known.me {
-            return self.known.rollback.is_abstaining()
-                || self.is_silent(now)
-                || self.replica.is_missing_commits();
+            return !self.may(Duty::Vote, now) || self.replica.is_missing_commits();
         }
         let condition = self.peers.condition(disk, now);
         condition.is_abstaining || condition.is_stalled

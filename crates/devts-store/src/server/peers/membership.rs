@@ -110,7 +110,7 @@ impl Server {
         member.compare_stores(&self.common, cx);
         member.change_voters(cx);
         if others.is_empty() {
-            member.lead_if_only_voter();
+            member.lead_if_only_voter(cx.now());
         }
     }
 }

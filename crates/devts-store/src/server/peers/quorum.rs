@@ -3,6 +3,7 @@
 
 use crate::server::common::Common;
 use crate::server::context::Cx;
+use crate::server::health::duties::Duty;
 use crate::server::member::Member;
 use crate::storage::record::DiskId;
 use devts::NodeId;
@@ -45,7 +46,7 @@ impl Member {
 
     /// Returns whether this node is the leader, and a quorum has confirmed that within the given time.
     pub(in crate::server) fn leads_quorum(&self, common: &Common, now: Duration, within: Duration) -> bool {
-        let is_alone = || !self.persistence.is_full() && self.replica.is_quorum(|disk| disk == self.known.me);
+        let is_alone = || self.may(Duty::Lead, now) && self.replica.is_quorum(|disk| disk == self.known.me);
         self.replica.is_leader() && (is_alone() || now < common.reads.confirmed_at() + within)
     }
 

@@ -77,7 +77,7 @@ impl Volume {
 
 impl Member {
     pub(in crate::server) fn supply(&self, common: &Common) -> Supply {
-        if self.persistence.is_full() || common.host.is_disk_full() {
+        if common.is_disk_full(Some(self)) {
             Supply::Exhausted
         } else if self.persistence.volume.is_short {
             Supply::Short

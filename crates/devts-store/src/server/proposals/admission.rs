@@ -35,7 +35,7 @@ impl Holds {
 }
 
 fn hold(member: Option<&Member>, common: &Common, makes_room: bool, now: Duration) -> Option<Hold> {
-    if member.is_some_and(|member| member.persistence.is_full()) || common.host.is_disk_full() {
+    if common.is_disk_full(member) {
         // This node could not apply the command to get its reply.
         return Some(Hold::Refuse(StoreError::StorageFull));
     }

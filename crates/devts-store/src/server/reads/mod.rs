@@ -18,6 +18,7 @@ use super::context::Cx;
 use crate::error::StoreError;
 use crate::raft::lateness::TICK;
 use crate::raft::message::{AttestedRead, ClientRequest, ClientResponse};
+use crate::server::health::duties::Duty;
 use crate::server::machine::slices::Slices;
 use crate::support::inbox::{Arrivals, Queued};
 use crate::support::lanes::{Lane, Lanes};
@@ -186,7 +187,7 @@ impl Server {
     }
 
     fn ask_leader(&self, leader: NodeId, request: IndexRequest, cx: &Cx) {
-        let member = self.phase.member().filter(|member| member.may_attest(cx));
+        let member = self.phase.member().filter(|member| member.may(Duty::Vote, cx.now()));
         let attestation = member.and_then(|member| member.replica.attestation());
         let timeout = request.timeout.max(MIN_TIMEOUT);
         let node = cx.handle();

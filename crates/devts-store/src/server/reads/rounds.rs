@@ -7,6 +7,7 @@ use crate::raft::message::{Attestation, ClientResponse, Echo, Ping, Refusal};
 use crate::raft::replica::Replica;
 use crate::server::Server;
 use crate::server::context::Cx;
+use crate::server::health::duties::Duty;
 use crate::server::member::Member;
 use devts::handlers::Reply;
 use std::collections::VecDeque;
@@ -101,7 +102,7 @@ impl Server {
         member.replica.broadcast_commit(); // the peer has to apply the index
         // A silent leader could not send that commit index.
         if follower.is_some_and(|follower| member.replica.is_confirmed_by(follower))
-            && !member.is_silent(cx.now())
+            && member.may(Duty::Replicate, cx.now())
         {
             member.send_due_packets(cx);
             reply.send(ClientResponse::Read(member.replica.read_index()));
@@ -124,7 +125,7 @@ impl Server {
     }
 
     pub(crate) fn on_ping(&mut self, ping: Ping, cx: &mut Cx) {
-        let member = self.phase.member().filter(|member| member.may_attest(cx));
+        let member = self.phase.member().filter(|member| member.may(Duty::Vote, cx.now()));
         if let Some(echo) = member.and_then(|member| member.replica.echo(ping)) {
             _ = cx.send(cx.from(), echo);
         }
@@ -139,18 +140,13 @@ impl Server {
 }
 
 impl Member {
-    /// A node that abstains may have forgotten a later term.
-    pub(super) fn may_attest(&self, cx: &Cx) -> bool {
-        !self.known.rollback.is_abstaining() && !self.is_silent(cx.now())
-    }
-
     /// Starts a round and returns its number, or returns `None` if that takes a heartbeat. A voter that
     /// abstains responds only to those, which make it adopt the term that it has forgotten.
     fn ping_voters(&mut self, cx: &mut Cx) -> Option<u64> {
         let now = cx.now();
         let members = &self.known.members;
         let needs_heartbeat = |disk| members.node(disk).is_some() && self.abstains(disk, now);
-        if self.is_silent(now) || self.replica.other_voters().any(needs_heartbeat) {
+        if !self.may(Duty::Replicate, now) || self.replica.other_voters().any(needs_heartbeat) {
             return None;
         }
         let ping = self.replica.ping()?;
