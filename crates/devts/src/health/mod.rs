@@ -12,11 +12,13 @@
 //!   after that.
 
 mod spell;
+mod stopwatch;
 #[cfg(test)]
 mod tests;
 
 use spell::Spell;
 use std::time::Duration;
+pub use stopwatch::{Pauses, Stopwatch};
 
 /// A lag up to this is never held against a node.
 pub const HARMLESS_LAG: Duration = Duration::from_secs(1);

@@ -2,6 +2,7 @@
 
 use crate::raft::timer::HEARTBEAT;
 use crate::support::logging::warn_throttled;
+use devts::__private::health::{Pauses, Stopwatch};
 use devts::Cluster;
 use std::time::Duration;
 
@@ -15,13 +16,14 @@ const SLOW: Duration = Duration::from_millis(500);
 /// The upper bound for the measured latency.
 const MAX_LATENCY: Duration = Duration::from_secs(5);
 
-/// A running node observes the time on every tick. A longer gap means that the process was paused.
-const PAUSED: Duration = Duration::from_millis(250);
+/// A running node observes the time on every tick. Counting a pause would lengthen the election timeout just
+/// when the store needs a leader.
+const PAUSES: Pauses = Pauses { longer_than: Duration::from_millis(250), count_as: Duration::ZERO };
 
 /// Tracks how long writes to the journal take.
 #[derive(Debug, Default)]
 pub(super) struct DiskLatency {
-    started: Duration,
+    stopwatch: Stopwatch,
     /// The size of the current write.
     bytes: usize,
     /// The time that the large entries of the current write add to the hang threshold.
@@ -30,16 +32,13 @@ pub(super) struct DiskLatency {
     latency: Duration,
     /// When a follower's next response is due during the current write.
     next: Duration,
-    /// When the node was last seen running.
-    observed: Duration,
 }
 
 impl DiskLatency {
     pub(super) fn begin(&mut self, now: Duration, bytes: usize, extra_time: Duration) {
         self.bytes = bytes;
-        self.started = now;
+        self.stopwatch = Stopwatch::start(now);
         self.extra_time = extra_time;
-        self.observed = now;
         self.next = now + HEARTBEAT;
     }
 
@@ -49,16 +48,11 @@ impl DiskLatency {
 
     /// Returns for how long the current write has lasted.
     pub(super) fn elapsed(&self) -> Duration {
-        self.observed - self.started
+        self.stopwatch.elapsed()
     }
 
-    /// Excludes a pause of the process from the duration of the current write. A pause says nothing about the
-    /// disk, and counting it would lengthen the election timeout just when the store needs a leader.
     pub(super) fn observe(&mut self, now: Duration) {
-        let gap = now - std::mem::replace(&mut self.observed, now);
-        if gap > PAUSED {
-            self.started += gap;
-        }
+        self.stopwatch.check(now, PAUSES);
     }
 
     /// Returns the extra time that an election needs for two fsyncs in sequence: the candidate's own vote,
@@ -69,7 +63,7 @@ impl DiskLatency {
 
     /// Returns whether the current write is taking so long that the disk may be hung.
     pub(super) fn may_hang(&self, now: Duration) -> bool {
-        now >= self.started + self.extra_time + HANG_THRESHOLD.max(4 * self.latency)
+        self.stopwatch.elapsed_at(now) >= self.extra_time + HANG_THRESHOLD.max(4 * self.latency)
     }
 
     /// Records the end of a write, warns if it was slow, and returns its duration.

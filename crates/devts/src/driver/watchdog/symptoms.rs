@@ -1,7 +1,7 @@
 //! Times the running turn and the running write to the journal, and logs those that are slow or hang.
 
 use crate::driver::WATCHDOG_INTERVAL;
-use crate::health::{FAILS_AFTER, HANGS_AFTER, MAX_LAG, STALLS_AFTER, State, Symptoms};
+use crate::health::{FAILS_AFTER, HANGS_AFTER, MAX_LAG, Pauses, STALLS_AFTER, State, Stopwatch, Symptoms};
 use crate::node_core::Core;
 use crate::queues::mailbox::Item;
 use devts_proto::Instant;
@@ -12,41 +12,42 @@ use std::time::Duration;
 /// Closures have no deadline, so this many waiting ones count as an expired request. Timers queue only a few.
 const MAX_CLOSURES: usize = 32;
 
+/// A check that comes late counts as two intervals at most.
+const PAUSES: Pauses = Pauses { longer_than: LONGEST_GAP, count_as: LONGEST_GAP };
+const LONGEST_GAP: Duration = WATCHDOG_INTERVAL.saturating_mul(2);
+
 #[derive(Default)]
 pub(super) struct Timings {
-    turn: Stopwatch,
+    turn: Operation,
     turn_name: Cow<'static, str>,
     /// Whether the running turn has been logged as slow.
     has_warned: bool,
     /// It stays set during a turn, or the node would return because it gets no more requests.
     has_call_expired: bool,
-    write: Stopwatch,
+    write: Operation,
     /// The part of the write's time that its size explains.
     write_allowance: Duration,
     /// The subject of the hang that has been logged.
     logged_hang: Option<Cow<'static, str>>,
 }
 
-/// Times an operation of which each check sees only an id.
+/// An operation of which each check sees only an id.
 #[derive(Default)]
-struct Stopwatch {
+struct Operation {
     /// The id of the operation that was in progress at the last check.
-    operation: Option<u64>,
+    id: Option<u64>,
     since: Instant,
-    checked_at: Instant,
-    /// For how long the operation has been running, without the pauses of the whole process.
-    observed: Duration,
+    stopwatch: Stopwatch,
 }
 
-impl Stopwatch {
+impl Operation {
     /// Returns whether the operation was already in progress at the last check.
-    fn check(&mut self, operation: Option<u64>, now: Instant) -> bool {
-        if operation.is_none() || operation != self.operation {
-            *self = Stopwatch { operation, since: now, checked_at: now, observed: Duration::ZERO };
+    fn check(&mut self, id: Option<u64>, now: Instant) -> bool {
+        if id.is_none() || id != self.id {
+            *self = Operation { id, since: now, stopwatch: Stopwatch::start(now.since_origin()) };
             return false;
         }
-        let gap = now.since(std::mem::replace(&mut self.checked_at, now));
-        self.observed += gap.min(2 * WATCHDOG_INTERVAL);
+        self.stopwatch.check(now.since_origin(), PAUSES);
         true
     }
 }
@@ -75,19 +76,19 @@ impl Timings {
             let text = format!("slow turn: `{name}` has run for {long:.1?} or more");
             core.log_problem(Level::Warn, "devts::node", &format!("slow {name}"), text);
         }
-        if self.turn.observed >= HANGS_AFTER && !self.has_call_expired {
+        if self.turn.stopwatch.elapsed() >= HANGS_AFTER && !self.has_call_expired {
             self.has_call_expired = do_calls_expire(core, now);
         }
     }
 
     pub(super) fn write_lag(&self) -> Duration {
-        self.write.observed.saturating_sub(self.write_allowance)
+        self.write.stopwatch.elapsed().saturating_sub(self.write_allowance)
     }
 
     /// `state` is the result of the last review.
     pub(super) fn symptoms(&self, core: &Core, state: State) -> Symptoms {
         let write = self.write_lag();
-        let turn = self.turn.observed;
+        let turn = self.turn.stopwatch.elapsed();
         let blocks_calls = turn >= STALLS_AFTER && self.has_call_expired;
         // Nothing expires at a node that gets only events, or the closures of a small pool of workers.
         let is_turn_stuck = turn >= FAILS_AFTER;
@@ -130,7 +131,7 @@ impl Timings {
         }
         let name = &self.turn_name;
         let long = now.since(self.turn.since);
-        (self.turn.observed >= HANGS_AFTER).then(|| {
+        (self.turn.stopwatch.elapsed() >= HANGS_AFTER).then(|| {
             (name.clone(), format!("`{name}` has not returned for {long:.0?}, and blocks all others"))
         })
     }
