@@ -16,7 +16,7 @@ pub(super) enum Outage {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Health {
+pub(super) struct FaultState {
     /// The number of attempts to change or sync something.
     pub(super) operations: u64,
     /// The outage, and the number of operations that precede it.
@@ -29,23 +29,23 @@ pub(super) struct Health {
 #[derive(Clone, Debug, Default)]
 pub(super) struct FaultyDisk {
     pub(super) files: sim::Disk,
-    pub(super) health: Shared<Health>,
+    pub(super) faults: Shared<FaultState>,
 }
 
 impl FaultyDisk {
     pub(super) fn fail_after(&self, operations: u64, outage: Outage) {
-        self.health.with(|health| health.outage = Some((outage, health.operations + operations)));
+        self.faults.with(|faults| faults.outage = Some((outage, faults.operations + operations)));
     }
 
     fn admit(&self, needs_space: bool) -> io::Result<()> {
-        self.health.with(|health| {
-            health.operations += 1;
-            let error = match health.outage.filter(|(_, start)| health.operations > *start) {
+        self.faults.with(|faults| {
+            faults.operations += 1;
+            let error = match faults.outage.filter(|(_, start)| faults.operations > *start) {
                 Some((Outage::Power, _)) => io::Error::other("the simulated disk has lost power"),
                 Some((Outage::Full, _)) if needs_space => ErrorKind::StorageFull.into(),
                 _ => return Ok(()),
             };
-            health.failures += 1;
+            faults.failures += 1;
             Err(error)
         })
     }
@@ -110,7 +110,7 @@ impl File for FaultyFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let Err(error) = self.disk.admit(true) else { return self.file.write_at(offset, bytes) };
         // The write during which the outage starts is a short one.
-        if self.disk.health.get().failures == 1 {
+        if self.disk.faults.get().failures == 1 {
             let middle = (offset + bytes.len() as u64 / 2) / SECTOR * SECTOR;
             self.file.write_at(offset, &bytes[..middle.saturating_sub(offset) as usize])?;
         }

@@ -89,15 +89,15 @@ impl Replica {
     }
 
     fn has_seen_failure(&self) -> bool {
-        self.disk.health.get().failures > 0
+        self.disk.faults.get().failures > 0
     }
 
     pub(super) fn has_lost_power(&self) -> bool {
-        matches!(self.disk.health.get().outage, Some((Outage::Power, _)))
+        matches!(self.disk.faults.get().outage, Some((Outage::Power, _)))
     }
 
     pub(super) fn free_space(&mut self) {
-        self.disk.health.with(|health| health.outage.take_if(|(outage, _)| *outage == Outage::Full));
+        self.disk.faults.with(|faults| faults.outage.take_if(|(outage, _)| *outage == Outage::Full));
     }
 
     /// Drops the machine, without letting its destructors reach the simulated disk.
@@ -106,7 +106,7 @@ impl Replica {
         self.disk.fail_after(0, Outage::Power);
         self.pinned.clear();
         self.engine = None;
-        self.disk.health = Shared::default();
+        self.disk.faults = Shared::default();
     }
 
     pub(super) fn power_off(&mut self) {
@@ -121,14 +121,14 @@ impl Replica {
     /// Makes a call. If there is a trap for it, the outage starts at a random disk operation, or after the
     /// last.
     fn call<T>(&mut self, call: Call, work: impl FnOnce(&mut Replica) -> Result<T>) -> Result<T> {
-        let before = self.disk.health.get();
+        let before = self.disk.faults.get();
         let outage = self.trap.take_if(|(trapped, _)| *trapped == call).map(|(_, outage)| outage);
         if let Some(outage) = outage {
             let length = self.lengths.get(&call).copied().unwrap_or_else(|| 2 << self.rng.below(6));
             self.disk.fail_after(self.rng.below(length + 1), outage);
         }
         let result = work(self);
-        let after = self.disk.health.get();
+        let after = self.disk.faults.get();
         if let Some(outage) = outage {
             self.disk.fail_after(0, outage);
         }
@@ -236,7 +236,7 @@ impl Replica {
     ) -> Result {
         reference.check_snapshot(version, records, Rule::COMPLETE)?;
         let complete = || records.iter().cloned().map(Ok).collect::<Vec<_>>();
-        while self.trap.is_none() && self.disk.health.get().outage.is_none() && self.rng.percent(60) {
+        while self.trap.is_none() && self.disk.faults.get().outage.is_none() && self.rng.percent(60) {
             let mut records = complete();
             let is_cut = self.rng.percent(40);
             if is_cut {

@@ -25,7 +25,7 @@ use lagging::Lagging;
 use noraft::{ClusterConfig, Log, LogIndex, Message, Node, Term};
 pub(crate) use output::Packets;
 use output::Pending;
-use proposals::Proposals;
+use proposals::PendingProposals;
 use std::collections::{BTreeSet, VecDeque};
 
 /// The maximum payload size of an `AppendEntries`, unless the follower is lagging. A message always carries
@@ -55,7 +55,7 @@ pub(crate) struct Replica {
     founders: BTreeSet<DiskId>,
     store_id: u64,
     raft: Node,
-    proposals: Proposals,
+    proposals: PendingProposals,
     map: Map,
     applied: u64,
     /// The digests of the map after the most recent entries, with their indexes, newest first.
@@ -136,7 +136,7 @@ impl Replica {
             store_id: hash_words(&Vec::from_iter(saved.founders.iter().copied())),
             founders: saved.founders,
             raft,
-            proposals: Proposals::default(),
+            proposals: PendingProposals::default(),
             map: saved.map,
             applied: saved.applied,
             digests: VecDeque::new(),

@@ -68,7 +68,6 @@ impl Member {
             leadership: Leadership::default(),
             peers,
             transfers: Transfers::default(),
-
             proposals: Proposals::default(),
             health: Monitor::default(),
         }

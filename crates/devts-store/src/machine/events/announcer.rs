@@ -3,7 +3,7 @@
 //! A node does not apply each command exactly once. After a disk error it replays some, and a snapshot lets
 //! it leave some out. If it loses its Raft log, the next one may have other commands at the same indexes.
 
-use super::collector::{Announcement, Collected, Collector};
+use super::collector::{Collected, CollectedEvent, Collector};
 use super::feeds::Feeds;
 use crate::machine::format::guard;
 use crate::support::logging::warn_throttled;
@@ -92,7 +92,7 @@ impl Announcer {
         self.audit.iter_mut().for_each(|audit| audit.on_history_lost());
     }
 
-    fn send_after(&mut self, announced: u64, announcements: &[Announcement], node: &Cluster) {
+    fn send_after(&mut self, announced: u64, announcements: &[CollectedEvent], node: &Cluster) {
         let commands = announcements.chunk_by(|left, right| left.index == right.index);
         let mut lost = 0;
         for command in commands.filter(|command| command[0].index > announced) {

@@ -27,7 +27,7 @@ impl<E: Event> AnyEvent for E {
 }
 
 /// One call of `At::announce`.
-pub(crate) struct Announcement {
+pub(crate) struct CollectedEvent {
     pub(super) index: u64,
     pub(super) key: Vec<u8>,
     event: Box<dyn AnyEvent>,
@@ -35,7 +35,7 @@ pub(crate) struct Announcement {
     pub(super) len: usize,
 }
 
-impl Announcement {
+impl CollectedEvent {
     pub(super) fn event<E: Event>(&self) -> Option<&E> {
         (&*self.event as &dyn Any).downcast_ref()
     }
@@ -48,13 +48,13 @@ impl Announcement {
 }
 
 /// Returns a text for the reply and the events of a command, by which tests compare the replicas.
-pub(crate) fn describe(reply: &dyn Debug, events: &[Announcement]) -> String {
+pub(crate) fn describe(reply: &dyn Debug, events: &[CollectedEvent]) -> String {
     let events = events.iter().map(|event| format!(", with the event {}", event.describe()));
     format!("{reply:?}{}", String::from_iter(events))
 }
 
 /// The announcements in the order of their commands, or the reason why one of them has failed.
-pub(crate) type Collected = Result<Vec<Announcement>, String>;
+pub(crate) type Collected = Result<Vec<CollectedEvent>, String>;
 
 /// Shared by each `At` of a call, and by their clones.
 pub(crate) struct Collector {
@@ -84,7 +84,7 @@ impl Collector {
             let event = create();
             let mut len = 0;
             event.write(&mut |bytes| len += bytes.len())?;
-            Ok(Announcement { index, key: key.into(), event, len })
+            Ok(CollectedEvent { index, key: key.into(), event, len })
         });
         match (&mut *lock(&self.collected), announcement) {
             (Ok(announcements), Ok(announcement)) => announcements.push(announcement),
@@ -98,7 +98,7 @@ impl Collector {
     /// Returns the events of one type so far.
     pub(crate) fn events<E: Event + Clone>(&self) -> Result<Vec<E>, String> {
         let collected = lock(&self.collected);
-        Ok(collected.as_ref()?.iter().filter_map(Announcement::event).cloned().collect())
+        Ok(collected.as_ref()?.iter().filter_map(CollectedEvent::event).cloned().collect())
     }
 
     pub(crate) fn take(&self) -> Collected {

@@ -1,7 +1,7 @@
 //! `Feeds`: the buffers of a node's subscribers, by the type of their events and by their key prefix.
 
 use super::Announced;
-use super::collector::Announcement;
+use super::collector::CollectedEvent;
 use crate::error::StoreError;
 use crate::support::feed::Listeners;
 use crate::support::sync::lock;
@@ -40,7 +40,7 @@ struct State {
 trait AnyListeners: Any + Send {
     /// Queues the events of one command. Adds their size to `buffered`, and returns how many older items
     /// subscribers have lost to them.
-    fn send(&self, command: &[Announcement], buffered: &mut usize) -> u64;
+    fn send(&self, command: &[CollectedEvent], buffered: &mut usize) -> u64;
     fn skip(&self);
     /// Removes the prefixes without a subscriber, and returns the number of subscribers.
     fn prune(&mut self) -> usize;
@@ -49,7 +49,7 @@ trait AnyListeners: Any + Send {
 }
 
 impl<E: Event + Clone + Sync> AnyListeners for Listeners<Announced<E>> {
-    fn send(&self, command: &[Announcement], buffered: &mut usize) -> u64 {
+    fn send(&self, command: &[CollectedEvent], buffered: &mut usize) -> u64 {
         let of_this_type = command.iter().filter(|announcement| announcement.event::<E>().is_some());
         let keyed = of_this_type.map(|announcement| (&announcement.key[..], announcement));
         self.notify_in_groups(keyed, |group| {
@@ -105,7 +105,7 @@ impl Feeds {
     }
 
     /// Queues the events of one command. Returns how many older items subscribers have lost to them.
-    pub(super) fn send(&self, command: &[Announcement]) -> u64 {
+    pub(super) fn send(&self, command: &[CollectedEvent]) -> u64 {
         let state = &mut *lock(&self.state);
         let shed = if state.buffered_at_most > NODE_BYTES { state.clear_fullest_buffers() } else { 0 };
         let State { by_type, buffered_at_most, .. } = state;

@@ -6,13 +6,13 @@ use std::collections::VecDeque;
 
 /// The payloads by position. Those of truncated entries stay until the start of the log has moved past them.
 #[derive(Debug, Default)]
-pub(super) struct Proposals {
+pub(super) struct PendingProposals {
     /// Ordered by position. Nearly all are added at the end and have consecutive indexes.
     proposals: VecDeque<(Position, Proposal)>,
     bytes: usize,
 }
 
-impl Proposals {
+impl PendingProposals {
     /// Returns the total size of all payloads.
     pub(super) fn bytes(&self) -> usize {
         self.bytes

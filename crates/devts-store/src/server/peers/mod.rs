@@ -6,11 +6,11 @@
 //! * A node reports no progress that is not durable, or its peers would later take its disk for an old copy.
 //! * A reopened disk reports no new progress to a peer until that peer has said what it remembers. A newer
 //!   report would hide a rollback, which must start an [`abstention`].
-//! * What a peer says about its [`condition`] expires unless the peer repeats it.
+//! * What a peer says about its [`fitness`] expires unless the peer repeats it.
 
 pub(super) mod abstention;
-mod condition;
 pub(crate) mod consistency;
+mod fitness;
 mod introduction;
 mod membership;
 mod quorum;

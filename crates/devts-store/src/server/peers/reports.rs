@@ -4,9 +4,9 @@
 //! also notes its own progress beside its log, which reveals a damaged end even if those peers are down. A
 //! node that finds its disk rolled back starts an [`abstention`](super::abstention).
 //!
-//! A report also carries the [`Condition`] of its sender.
+//! A report also carries the [`Fitness`] of its sender.
 
-use super::condition::Condition;
+use super::fitness::Fitness;
 use crate::rules::rival::Rival;
 use crate::rules::space::Supply;
 use crate::rules::voting::{Voter, has_lost_end_of_log, is_rolled_back};
@@ -64,19 +64,14 @@ impl Verdict {
 }
 
 impl ProgressReport {
-    fn condition(&self) -> Condition {
+    fn fitness(&self) -> Fitness {
         let state = match self.verdict {
             Verdict::Healthy => State::Well,
             Verdict::Slow if self.is_behind => State::Behind,
             Verdict::Slow => State::Slow,
             Verdict::Unable => State::Failed,
         };
-        Condition {
-            is_abstaining: self.is_abstaining,
-            is_stalled: self.is_stalled,
-            supply: self.supply,
-            state,
-        }
+        Fitness { is_abstaining: self.is_abstaining, is_stalled: self.is_stalled, supply: self.supply, state }
     }
 }
 
@@ -106,8 +101,8 @@ pub(super) struct Exchange {
     next_report: Duration,
     /// The space and the state of this node in its last report to the peer.
     reported: (Supply, State),
-    /// The condition in the peer's last report, and when that arrived.
-    pub(super) heard: Option<(Condition, Duration)>,
+    /// The fitness in the peer's last report, and when that arrived.
+    pub(super) heard: Option<(Fitness, Duration)>,
 }
 
 impl Server {
@@ -116,7 +111,7 @@ impl Server {
         let now = cx.now();
         let member = self.phase.member_mut()?;
         if let Some(exchange) = member.peers.exchanges.get_mut(&report.disk) {
-            exchange.heard = Some((report.condition(), now));
+            exchange.heard = Some((report.fitness(), now));
         }
         member.review_supplies(&self.common, now);
         let Member { peers, replica, known, .. } = member;
@@ -195,15 +190,15 @@ impl Member {
 
     fn report_to(&mut self, peer: DiskId, is_voter: bool, common: &Common, cx: &Cx) {
         let Some(node) = self.known.members.node(peer) else { return };
-        let condition = self.own_condition(is_voter, common, cx.now());
-        let Condition { is_abstaining, is_stalled, supply, state } = condition;
+        let fitness = self.own_fitness(is_voter, common, cx.now());
+        let Fitness { is_abstaining, is_stalled, supply, state } = fitness;
         let peers = &mut self.peers;
         let exchange = peers.exchanges.entry(peer).or_default();
         // Until the peer has said what it remembers, a newer report would be mistaken for an earlier one.
         let unchecked = peers.opened_with.filter(|_| exchange.confirmed.is_none());
         let progress = if unchecked.is_some() { peers.first_report } else { peers.durable };
         let has_news = is_voter && exchange.confirmed != Some(progress);
-        let has_problem = condition != Condition::default() || self.known.is_superseded();
+        let has_problem = fitness != Fitness::default() || self.known.is_superseded();
         let is_due = (unchecked.is_some() || has_news || has_problem) && cx.now() >= exchange.next_report;
         let has_changed = std::mem::replace(&mut exchange.reported, (supply, state)) != (supply, state);
         if !is_due && !has_changed {

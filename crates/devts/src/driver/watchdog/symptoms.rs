@@ -18,13 +18,13 @@ const LONGEST_GAP: Duration = WATCHDOG_INTERVAL.saturating_mul(2);
 
 #[derive(Default)]
 pub(super) struct Timings {
-    turn: Operation,
+    turn: Watched,
     turn_name: Cow<'static, str>,
     /// Whether the running turn has been logged as slow.
     has_warned: bool,
     /// It stays set during a turn, or the node would return because it gets no more requests.
     has_call_expired: bool,
-    write: Operation,
+    write: Watched,
     /// The part of the write's time that its size explains.
     write_allowance: Duration,
     /// The subject of the hang that has been logged.
@@ -33,18 +33,18 @@ pub(super) struct Timings {
 
 /// An operation of which each check sees only an id.
 #[derive(Default)]
-struct Operation {
+struct Watched {
     /// The id of the operation that was in progress at the last check.
     id: Option<u64>,
     since: Instant,
     stopwatch: Stopwatch,
 }
 
-impl Operation {
+impl Watched {
     /// Returns whether the operation was already in progress at the last check.
     fn check(&mut self, id: Option<u64>, now: Instant) -> bool {
         if id.is_none() || id != self.id {
-            *self = Operation { id, since: now, stopwatch: Stopwatch::start(now.since_origin()) };
+            *self = Watched { id, since: now, stopwatch: Stopwatch::start(now.since_origin()) };
             return false;
         }
         self.stopwatch.check(now.since_origin(), PAUSES);

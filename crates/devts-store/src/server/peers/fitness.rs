@@ -1,4 +1,4 @@
-//! `Condition`: what a disk of the store can contribute at the moment, as far as this node knows.
+//! `Fitness`: what a disk of the store can contribute at the moment, as far as this node knows.
 //!
 //! The queries take any disk. For its own, a node answers from its present state, and for that of a peer from
 //! the peer's last [report](super::reports).
@@ -14,14 +14,14 @@ use crate::storage::record::DiskId;
 use devts::__private::health::{HANGS_AFTER, State, announced_state};
 use std::time::Duration;
 
-/// How long a peer's condition counts. The peer repeats its report for as long as it has a problem.
+/// How long a peer's fitness counts. The peer repeats its report for as long as it has a problem.
 const TTL: Duration = INTERVAL.saturating_mul(3);
 /// The same for the state of its health. A slow node's reports may be late, which must not return its vote.
 const STATE_TTL: Duration = HANGS_AFTER;
 
-/// The default is the condition of a node without a problem.
+/// The default is the fitness of a node without a problem.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Condition {
+pub(super) struct Fitness {
     pub(super) is_abstaining: bool,
     pub(super) is_stalled: bool,
     pub(super) supply: Supply,
@@ -30,21 +30,21 @@ pub(super) struct Condition {
 
 impl Peers {
     /// Returns what a peer has reported, without the problems that have expired.
-    fn condition(&self, disk: DiskId, now: Duration) -> Condition {
+    fn fitness(&self, disk: DiskId, now: Duration) -> Fitness {
         match self.exchanges.get(&disk).and_then(|exchange| exchange.heard) {
-            Some((condition, at)) if now < at + TTL => condition,
-            Some((Condition { state, .. }, at)) if now < at + STATE_TTL => {
-                Condition { state, ..Condition::default() }
+            Some((fitness, at)) if now < at + TTL => fitness,
+            Some((Fitness { state, .. }, at)) if now < at + STATE_TTL => {
+                Fitness { state, ..Fitness::default() }
             }
-            _ => Condition::default(),
+            _ => Fitness::default(),
         }
     }
 }
 
 impl Member {
     /// Returns what this node reports. The disk of a learner holds up no quorum, so it reports less.
-    pub(super) fn own_condition(&self, is_voter: bool, common: &Common, now: Duration) -> Condition {
-        Condition {
+    pub(super) fn own_fitness(&self, is_voter: bool, common: &Common, now: Duration) -> Fitness {
+        Fitness {
             is_abstaining: self.known.rollback.is_abstaining(),
             is_stalled: is_voter && self.is_stalled(self.known.me, now),
             supply: if is_voter { self.supply(common) } else { Supply::Ample },
@@ -56,7 +56,7 @@ impl Member {
     pub(in crate::server) fn abstains(&self, disk: DiskId, now: Duration) -> bool {
         match disk == self.known.me {
             true => self.known.rollback.is_abstaining(),
-            false => self.peers.condition(disk, now).is_abstaining,
+            false => self.peers.fitness(disk, now).is_abstaining,
         }
     }
 
@@ -66,13 +66,13 @@ impl Member {
         if disk == self.known.me {
             return !self.may(Duty::Vote, now) || self.replica.is_missing_commits();
         }
-        let condition = self.peers.condition(disk, now);
-        condition.is_abstaining || condition.is_stalled
+        let fitness = self.peers.fitness(disk, now);
+        fitness.is_abstaining || fitness.is_stalled
     }
 
     /// Returns how much space a disk is known to have.
     pub(in crate::server) fn supply_of(&self, disk: DiskId, common: &Common, now: Duration) -> Supply {
-        if disk == self.known.me { self.supply(common) } else { self.peers.condition(disk, now).supply }
+        if disk == self.known.me { self.supply(common) } else { self.peers.fitness(disk, now).supply }
     }
 
     /// Returns the state in which the replica of a disk is known to be.
@@ -80,7 +80,7 @@ impl Member {
         if disk == self.known.me {
             return self.health.state();
         }
-        let reported = self.peers.condition(disk, cx.now()).state;
+        let reported = self.peers.fitness(disk, cx.now()).state;
         // A replica that hangs in a turn, such as the `apply` of a `Machine`, sends no reports.
         self.known.members.node(disk).map_or(reported, |node| reported.max(announced_state(cx, node)))
     }
