@@ -400,8 +400,8 @@ pub mod __private {
         pub use crate::api::readiness::{announced_state, has_stepped_aside, only_reports, until_unready};
         pub use crate::api::reply::reply_has_applied;
         pub use crate::health::{
-            FAILS_AFTER, HANGS_AFTER, HARMLESS_LAG, Health, MAX_LAG, Pauses, STALLS_AFTER, State, Stopwatch, Symptoms,
-            UNWELL_AFTER,
+            FAILS_AFTER, HANGS_AFTER, HARMLESS_LAG, Health, MAX_LAG, Pauses, STALLS_AFTER, State, Stopwatch,
+            Symptoms, UNWELL_AFTER,
         };
     }
 

@@ -1,4 +1,4 @@
-//! Makes this node the leader. [`server::succession`](crate::server::leadership::succession) has the protocol.
+//! Makes this node the leader. [`succession`](crate::server::leadership::succession) has the protocol.
 
 use super::{Client, RETRY};
 use crate::error::StoreError;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// The minimum size of the stored commands that justifies a compaction.
 const MIN_COMMAND_BYTES: usize = 1 << 20;
-/// A size of the stored commands that hardly slows down a checkpoint, a snapshot or a restart.
+/// Up to this size, the stored commands hardly slow down a checkpoint, a snapshot or a restart.
 const CHEAP_COMMAND_BYTES: usize = 16 << 20;
 /// The pause before a compaction that the size of the commands does not call for, as a multiple of the
 /// duration of the previous one: after a failure, and on a nearly full volume.
@@ -70,9 +70,9 @@ pub(crate) fn period(encoded: &EncodedMachine) -> Duration {
 
 /// Returns the size of the commands at which a state of `len` bytes is compacted, far from its size limit.
 ///
-/// The cost of a compaction is proportional to the state, so a ratio fixes its cost per command. But
-/// checkpoints, snapshots and the replay after a restart contain those commands. So they may always reach the
-/// size of the state, but twice that size only up to [`CHEAP_COMMAND_BYTES`].
+/// A compaction takes time in proportion to the state, so a limit in proportion to the state makes its cost
+/// per command constant. A higher limit lowers that cost, but checkpoints, snapshots and restarts have to
+/// handle the commands. So the limit is twice the state while that is cheap, and otherwise the state's size.
 fn preferred_limit(len: usize) -> usize {
     len.saturating_mul(2).min(CHEAP_COMMAND_BYTES).max(len)
 }

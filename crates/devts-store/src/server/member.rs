@@ -29,6 +29,7 @@ pub(super) struct Member {
     pub(super) applying: Slices,
     pub(super) restart: Restart,
 
+    // The parts, whose fields are private.
     pub(super) persistence: Persistence,
     pub(super) leadership: Leadership,
     pub(super) peers: Peers,

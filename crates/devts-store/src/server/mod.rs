@@ -1,14 +1,20 @@
 //! The Raft server of a store: it connects the replica to the disk, the network and the callers.
 //!
 //! [`Server`] is the state of the node, and is only accessed in turns. It consists of the [`Phase`] that its
-//! disk is in, and of what is [`Common`] to all phases. [`life_cycle`] has every change of the phase. The
-//! other files have one activity each, and the receiver of a method shows what the method can touch:
+//! disk is in, and of what is [`Common`] to all phases. [`life_cycle`] has every change of the phase.
 //!
-//! * A method of [`Member`](member::Member) has a replica and an open journal, and cannot change the phase. It returns a
-//!   [`Fault`](phase::Fault) if the phase has to end.
+//! In its main phase, the server is a [`Member`](member::Member), whose state is divided into parts. Each
+//! part has a folder, and only the files in that folder can access its fields. The files beside this one
+//! connect the parts: [`input`] passes them the ticks and the messages, and [`advance`] the output of Raft.
+//!
+//! The receiver of a method shows what the method can touch:
+//!
+//! * A method of a part changes only that part and its arguments.
+//! * A method of `Member` also starts background work, and calls the operations of other parts. It cannot
+//!   change the phase, and returns a [`Fault`](life_cycle::phase::Fault) if the phase has to end.
 //! * A method of [`Server`] can run in any phase, so it must check the phase.
 //!
-//! The same goes for the completion of background work. See [`epoch`].
+//! The same goes for the completion of background work. See [`epoch`](life_cycle::epoch).
 
 mod advance;
 mod common;

@@ -1,5 +1,5 @@
-//! The bodies of the fuzz targets in `crates/dev/fuzz`, and regression tests for the inputs on which they failed. Each
-//! input is a byte string that determines every step.
+//! The bodies of the fuzz targets in `crates/dev/fuzz`, and regression tests for the inputs on which they
+//! failed. Each input is a byte string that determines every step.
 #![allow(dead_code, unreachable_pub, reason = "the fuzz targets are in another crate")]
 
 pub mod cluster;

@@ -1,4 +1,5 @@
-//! Whether the state of a disk machine lets its node lead. See [`abdication`](crate::server::leadership::abdication).
+//! Whether the state of a disk machine lets its node lead. See
+//! [`abdication`](crate::server::leadership::abdication).
 
 use super::Worker;
 use crate::raft::replica::Replica;

@@ -1,7 +1,7 @@
 //! [`Member::may`]: what the health of a replica allows it to do.
 //!
-//! The inputs are a full disk, a hung write, the [`State`] of the replica's monitor, the condition of its state
-//! machine, and a suspended vote. Whether Raft allows an action is a separate question.
+//! The inputs are a full disk, a hung write, the [`State`] of the replica's monitor, the condition of its
+//! state machine, and a suspended vote. Whether Raft allows an action is a separate question.
 
 use crate::server::common::Common;
 use crate::server::member::Member;

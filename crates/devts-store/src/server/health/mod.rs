@@ -1,4 +1,7 @@
-//! Feeds the [`Monitor`](crate::rules::health::Monitor) of a member, and reports its state.
+//! The health of a member: feeds its [`Monitor`](crate::rules::health::Monitor), and logs its state.
+//!
+//! [`duties`] says what a replica may do in that state. [`readiness`] reports the result to the load
+//! balancer, and [`availability`] to the operator.
 
 pub(super) mod availability;
 pub(super) mod duties;

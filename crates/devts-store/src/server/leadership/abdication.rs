@@ -1,5 +1,5 @@
-//! Moves the leadership away from a node that is [unwell](crate::server::health), or whose disk machine does not
-//! work.
+//! Moves the leadership away from a node that is [unwell](crate::server::health), or whose disk machine does
+//! not work.
 //!
 //! Such a leader delays or refuses the commands of all nodes, or cannot send a new node its snapshot. It does
 //! not simply step down, because its peers may have the same problem, or may need entries that only it has.

@@ -22,14 +22,14 @@ const CAMPAIGN_STAGGER: Duration = Duration::from_millis(200);
 const STEP_DOWN: Duration = Duration::from_millis(50);
 
 /// Adapts the timeout of a round trip on an idle local network to this network and to the load.
-pub(in crate::server) fn adapt_timeout(timeout: Duration, common: &Common, cx: &Cx) -> Duration {
+pub(super) fn adapt_timeout(timeout: Duration, common: &Common, cx: &Cx) -> Duration {
     scale_timeout(cx, timeout) + common.lateness.per_round_trip()
 }
 
 impl Member {
     /// Like [`Member::leads_quorum`], but also holds while the followers cannot confirm this leader because
     /// its heartbeats are queued behind large appends.
-    pub(in crate::server) fn is_followed(&self, common: &Common, now: Duration, within: Duration) -> bool {
+    pub(super) fn is_followed(&self, common: &Common, now: Duration, within: Duration) -> bool {
         let is_working = self.may(Duty::Replicate, now);
         let extra = if is_working {
             self.leadership.transit.time_after(self.replica.responded_round())

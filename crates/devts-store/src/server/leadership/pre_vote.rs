@@ -135,7 +135,7 @@ impl Member {
     }
 
     /// Runs a pre-vote, and campaigns if that succeeds.
-    pub(in crate::server) fn start_pre_vote(&self, common: &Common, cx: &Cx) {
+    pub(super) fn start_pre_vote(&self, common: &Common, cx: &Cx) {
         let leader = self.leader(cx.id());
         let voter = |disk| Some(Peer::Voter(disk, self.known.members.node(disk)?));
         let voters = self.replica.other_voters().filter_map(voter);

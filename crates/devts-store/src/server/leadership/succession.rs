@@ -180,7 +180,7 @@ impl Member {
     }
 
     /// Returns whether this node may start an election although the leader of `term` is running.
-    pub(in crate::server) fn may_succeed(&self, term: u64, common: &Common, now: Duration) -> bool {
+    pub(super) fn may_succeed(&self, term: u64, common: &Common, now: Duration) -> bool {
         let replica = &self.replica;
         let is_eligible = replica.term() == term && replica.is_current() && replica.is_voter(self.known.me);
         self.may(Duty::TakeOver(common), now) && is_eligible && !replica.is_leader() && self.may_campaign()
@@ -202,12 +202,7 @@ impl Member {
         }
     }
 
-    pub(in crate::server) fn ask_leader_to_yield(
-        &self,
-        outcome: oneshot::Sender<Attempt>,
-        common: &Common,
-        cx: &Cx,
-    ) {
+    pub(super) fn ask_leader_to_yield(&self, outcome: oneshot::Sender<Attempt>, common: &Common, cx: &Cx) {
         let Some(leader) = self.leader(cx.id()) else { return };
         let term = self.replica.term();
         let step = self.step_timeout(common, cx);

@@ -37,10 +37,7 @@ fn clone_error(running: NodeId) -> String {
 
 impl Server {
     /// Fails if a running peer has the disk of this starting node, and [marks](Mark::Copy) it then.
-    pub(in crate::server) fn check_for_original(
-        &self,
-        cx: &Cx,
-    ) -> impl Future<Output = devts::Result> + Send + use<> {
+    pub(super) fn check_for_original(&self, cx: &Cx) -> impl Future<Output = devts::Result> + Send + use<> {
         let node = Cluster::clone(cx);
         let me = self.phase.known().me;
         let disk = self.common.directory.disk.clone();

@@ -18,7 +18,7 @@ pub(crate) struct DivergenceNotice {
     pub(in crate::server) disk: DiskId,
 }
 
-pub(in crate::server) fn notify_peers(known: &Known, cx: &Cx) -> impl Future<Output = ()> + Send + use<> {
+pub(super) fn notify_peers(known: &Known, cx: &Cx) -> impl Future<Output = ()> + Send + use<> {
     let node = cx.handle();
     let disk = known.me;
     let peers: Vec<_> = known.members.nodes().collect();

@@ -10,8 +10,9 @@
 //! | `Cx::then` alone | the server, in any phase | always |
 //!
 //! The last form is only for work that belongs to [`Common`]: the calls of local callers, uploads and
-//! notes. Dropping one of these completions would leave its owner waiting. [`Polled`](crate::server::persistence::polled::Polled)
-//! work needs no epoch, because it is dropped with the state that owns it.
+//! notes. Dropping one of these completions would leave its owner waiting.
+//! [`Polled`](crate::server::persistence::polled::Polled) work needs no epoch, because it is dropped with the
+//! state that owns it.
 //!
 //! A member's `state_epoch` also ends when a snapshot replaces its state machine. The end of an epoch does
 //! not cancel the work itself, unless that work has an [`EpochWatch`].

@@ -148,7 +148,7 @@ impl Server {
     }
 
     /// Gives a blank disk its first replica. `loaded` is the machine in `saved`, if that is already decoded.
-    pub(super) fn become_member(
+    fn become_member(
         &mut self,
         founders: BTreeSet<DiskId>,
         mut saved: DurableState,
@@ -174,7 +174,7 @@ impl Server {
     /// that store supersedes the journal.
     ///
     /// The disk keeps its id, as if it had crashed before it persisted its first store.
-    pub(super) fn become_blank(&mut self, cx: &Cx) {
+    fn become_blank(&mut self, cx: &Cx) {
         let journal = self.phase.journal().expect("a member's disk is open").clone();
         let mut known = self.leave_phase(cx);
         known.rival = None;

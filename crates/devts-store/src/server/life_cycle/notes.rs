@@ -109,7 +109,7 @@ impl NoteWriter {
     }
 
     /// Starts over with a disk that this process has not opened before, and the notes that it has.
-    pub(in crate::server) fn start_over(&mut self, known: &Known, stored: Option<Notes>) {
+    pub(super) fn start_over(&mut self, known: &Known, stored: Option<Notes>) {
         let (established, skipped) =
             stored.map(|notes| (notes.established, notes.skipped)).unwrap_or_default();
         let is_saved = *known.vocabulary.established() == established && self.skips.skipped() == skipped;

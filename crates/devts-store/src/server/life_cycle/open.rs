@@ -202,7 +202,7 @@ impl Opener {
 
 impl Opened {
     /// Logs what the directory holds. A wrong path or an unmounted volume looks like a new directory.
-    pub(in crate::server) fn log_contents(&self, Directory { path, .. }: &Directory, cx: &Cx) {
+    pub(super) fn log_contents(&self, Directory { path, .. }: &Directory, cx: &Cx) {
         if self.has_lost_log {
             let text = "this node's disk holds less than it had acknowledged: its Raft log is empty. The node \
                         continues as a new one. Check the disk";
@@ -231,7 +231,7 @@ impl Opened {
 
 /// Adds advice to a storage error. An empty directory is better than a copy, which would be missing votes and
 /// writes that the node has acknowledged.
-pub(in crate::server) fn explain(source: DataError, Directory { path, .. }: &Directory) -> devts::Error {
+pub(super) fn explain(source: DataError, Directory { path, .. }: &Directory) -> devts::Error {
     let what = match &source {
         DataError::Damaged { file, .. } if file == backup::FILE || file == RECEIVED => {
             let text = backup::DAMAGED;

@@ -128,7 +128,7 @@ impl Phase {
         self.member().map(|member| &member.replica)
     }
 
-    pub(in crate::server) fn is_blank_without_backup(&self) -> bool {
+    pub(super) fn is_blank_without_backup(&self) -> bool {
         matches!(self, Phase::Blank(blank) if blank.backup.is_none())
     }
 

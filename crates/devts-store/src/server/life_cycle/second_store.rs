@@ -95,7 +95,7 @@ impl Known {
         }
     }
 
-    pub(in crate::server) fn log_rival(&self, cx: &Cx) {
+    pub(super) fn log_rival(&self, cx: &Cx) {
         let Some(rival) = &self.rival else { return };
         let text = format!(
             "node {} belongs to a second store with a longer log, as it does after a restore or a recovery, so \

@@ -60,7 +60,7 @@ impl Rollback {
     }
 
     /// Suspends this node's vote. `term` is a term that the disk is known to have had.
-    pub(in crate::server) fn abstain(&mut self, term: u64, cx: &Cx) {
+    pub(super) fn abstain(&mut self, term: u64, cx: &Cx) {
         if !std::mem::replace(&mut self.has_noticed, true) {
             let text = "this node's disk holds less than it had acknowledged: it was restored from an old copy, \
                         such as a volume snapshot, is damaged, or does not honor fsync. The node does not vote \
@@ -117,7 +117,7 @@ impl Member {
     }
 
     /// Ends an abstention once the disk has caught up with a leader.
-    pub(in crate::server) fn review_abstention(&mut self, cx: &Cx) {
+    pub(super) fn review_abstention(&mut self, cx: &Cx) {
         let leader = self.leader(cx.id());
         let Some(abstention) = &mut self.known.rollback.abstention else { return };
         if let Some(target) = abstention.target {

@@ -25,7 +25,7 @@ fn introduce(to: NodeId, hello: Hello, common: &Common, cx: &mut Cx) {
 }
 
 impl Server {
-    pub(in crate::server) fn send_hello(&self, to: NodeId, wants_response: bool, cx: &mut Cx) {
+    pub(super) fn send_hello(&self, to: NodeId, wants_response: bool, cx: &mut Cx) {
         if let Some(hello) = self.hello(wants_response, cx) {
             introduce(to, hello, &self.common, cx);
         }

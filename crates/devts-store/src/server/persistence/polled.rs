@@ -48,7 +48,7 @@ impl<T: Send + 'static> Polled<T> {
     }
 
     /// Returns when the future last queued a turn. A busy node runs that turn much later.
-    pub(in crate::server) fn woken_at(&self) -> Option<Duration> {
+    pub(super) fn woken_at(&self) -> Option<Duration> {
         *lock(&self.0.as_ref()?.1.woken_at)
     }
 

@@ -1,7 +1,7 @@
 //! Decides how much of the Raft log stays in memory and on disk, and serves lagging followers from the disk.
 //!
-//! Every node retains the log after its [horizon](super::horizon), because any of them may be the leader when a follower
-//! returns.
+//! Every node retains the log after its [horizon](super::horizon), because any of them may be the leader when
+//! a follower returns.
 
 use super::Persistence;
 use super::horizon::{Horizon, HorizonNotice};

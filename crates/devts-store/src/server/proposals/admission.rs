@@ -102,7 +102,7 @@ impl Server {
 
 impl Member {
     /// Returns the calls of the next batch.
-    pub(in crate::server) fn admit_calls(&self, common: &mut Common, cx: &mut Cx) -> Vec<Call> {
+    pub(super) fn admit_calls(&self, common: &mut Common, cx: &mut Cx) -> Vec<Call> {
         let holds = Holds::new(Some(self), common, cx.now());
         if holds.of_all.is_some() {
             return Vec::new();

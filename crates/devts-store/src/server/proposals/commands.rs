@@ -108,7 +108,7 @@ impl Member {
 
     /// Appends commands to the log. If the term has changed, they are appended but have no effect (see
     /// [`Command::term`]).
-    pub(in crate::server) fn append_commands(
+    pub(super) fn append_commands(
         &mut self,
         sender: NodeId,
         term: u64,

@@ -84,7 +84,7 @@ fn update(common: &mut Common, numbers: &[u64], change: impl Fn(&mut Confirmatio
 
 impl Member {
     /// Decides about a call whose command a peer may not know, and adds the query that it needs.
-    pub(in crate::server) fn check_peers(&self, call: &mut Call, queries: &mut Queries, cx: &Cx) -> Verdict {
+    pub(super) fn check_peers(&self, call: &mut Call, queries: &mut Queries, cx: &Cx) -> Verdict {
         let command = &call.request.command;
         let confirmation = call.confirmation.get_or_insert_default();
         if confirmation.pause.is_none() {

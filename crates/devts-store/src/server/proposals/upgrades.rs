@@ -74,7 +74,7 @@ impl Member {
     }
 
     /// Returns false if no command can have an obstacle.
-    pub(in crate::server) fn may_a_command_be_unknown(&self) -> bool {
+    pub(super) fn may_a_command_be_unknown(&self) -> bool {
         self.known.vocabulary.has_novel_names() || !self.are_all_verified()
     }
 
@@ -82,12 +82,7 @@ impl Member {
         self.known.members.unverified().all(|disk| self.is_non_voter(disk))
     }
 
-    pub(in crate::server) fn obstacle_for(
-        &self,
-        novelty: Novelty,
-        confirmed: &[Life],
-        cx: &Cx,
-    ) -> Option<Obstacle> {
+    pub(super) fn obstacle_for(&self, novelty: Novelty, confirmed: &[Life], cx: &Cx) -> Option<Obstacle> {
         if novelty == Novelty::Known && self.are_all_verified() {
             return None;
         }
@@ -124,7 +119,7 @@ impl Member {
             .map(Obstacle::Absent)
     }
 
-    pub(in crate::server) fn describe_absence(&self, disk: DiskId) -> String {
+    pub(super) fn describe_absence(&self, disk: DiskId) -> String {
         format!(
             "{} is down, and may return with a binary that does not know a new command. Start that node with \
              the new binary, or replace it",

@@ -35,7 +35,7 @@ impl Member {
     }
 
     /// Returns the number of replicas that share this leader's capacity for uncommitted entries.
-    pub(in crate::server) fn replica_count(&self) -> usize {
+    pub(super) fn replica_count(&self) -> usize {
         self.known.members.nodes().count() + 1
     }
 }

@@ -214,7 +214,7 @@ struct Signalling {
 }
 
 impl Resumptions {
-    pub(in crate::server) fn on_resume(&mut self, channel: ReceivingChannel) {
+    pub(super) fn on_resume(&mut self, channel: ReceivingChannel) {
         let sender = channel.peer();
         let signal = Signal::Resumed(channel);
         let refused = match &mut self.0 {
@@ -228,7 +228,7 @@ impl Resumptions {
         }
     }
 
-    pub(in crate::server) fn on_other_offer(&mut self) {
+    pub(super) fn on_other_offer(&mut self) {
         if let Some(Signalling { offers, .. }) = &mut self.0 {
             _ = offers.try_send(Signal::OtherOffer);
         }

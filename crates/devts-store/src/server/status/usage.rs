@@ -8,7 +8,7 @@ use crate::storage::map::{Map, Namespace};
 use crate::waiters::writers::MAX_BYTES;
 use devts::toolkit::report_usage;
 
-pub(in crate::server) fn report_map_usage(map: &Map, cx: &Cx) {
+pub(super) fn report_map_usage(map: &Map, cx: &Cx) {
     let report = |bound, namespace: Namespace, text: &str| {
         let limit = MAX_BYTES[namespace as usize];
         report_usage(cx, bound, map.bytes_of(namespace) as u64, limit as u64, || text.into());
