@@ -141,7 +141,8 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     ///
     /// This is a soft limit. The size is measured at each compaction, and in between each command is assumed
     /// to add its own length. So the state can overshoot, and a command that adds much more than its length
-    /// must check the size itself.
+    /// must check the size itself. If commands arrive faster than a node compacts them, that estimate can
+    /// exceed the limit by a quarter. The node's callers then wait for the compaction, or get `Busy`.
     ///
     /// A node needs memory for two copies of the state, and disk space for ten times its encoded size.
     /// Allow 17 times for a `HashMap` at full load, whose slower compactions let commands pile up.
