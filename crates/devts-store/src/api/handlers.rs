@@ -84,12 +84,7 @@ fn calls_of_replicas(table: &mut Table) {
     });
     table.on(Server::on_commands);
     table.on(Server::on_next_commands);
-    table.on(|server, ProposalPosition { id, at }, _| {
-        let applied = server.applied();
-        if let Some(writers) = server.writers() {
-            writers.placed(id, at, applied);
-        }
-    });
+    table.on(|server, ProposalPosition { id, at }, _| server.on_write_placed(id, at));
 }
 
 fn calls_of_remote_stores(table: &mut Table) {

@@ -49,8 +49,7 @@ impl Route {
             _ => Some(server.permit(cx).ok_or(Refusal::Busy)?),
         };
         let id = cx.random();
-        let writers = server.writers().ok_or(Refusal::NotLeader)?;
-        let outcome = writers.sent(id, write.clone(), term);
+        let outcome = server.on_write_sent(id, write.clone(), term).ok_or(Refusal::NotLeader)?;
         Ok(Route { leader, term, forwarded: Some((Propose { write, id }, outcome)), permit })
     }
 }
@@ -201,7 +200,7 @@ impl Client {
             Either::Right((Attempt::Lost, _)) => {}
             Either::Right((attempt, _)) => return attempt,
         }
-        _ = self.node.with(move |server, _| server.writers().map(|writers| writers.lost(id))).await;
+        _ = self.node.with(move |server, _| server.on_write_lost(id)).await;
         match self.node.with_timeout(self.time_until(deadline), from_log).await {
             Ok(Some(FeedItem::Item(response))) => Attempt::Response(response),
             _ => Attempt::Lost,

@@ -2,7 +2,6 @@
 
 pub(crate) mod campaign;
 mod convert;
-
 pub(crate) mod lateness;
 #[cfg(test)]
 mod liveness;

@@ -1,4 +1,4 @@
-//! The junction of a member's parts: passes the output of the replica to each of them, in a fixed order.
+//! Passes the output of the replica to the parts of a member, in a fixed order.
 
 use super::Server;
 use super::common::Common;

@@ -1,7 +1,6 @@
 //! Reports when the store survives fewer failures than its settings and its number of nodes suggest, and
 //! other problems that need an operator.
 
-use super::duties::Duty;
 use crate::raft::members::short;
 use crate::raft::quorum::quorum_of;
 use crate::raft::spread::survives_zone_loss;
@@ -48,13 +47,7 @@ impl Member {
             return Availability { problem: Some(problem), ..Availability::default() };
         }
         let present = self.present_without_non_voters();
-        let works = |disk: &DiskId| {
-            let is_fit = match *disk == self.known.me {
-                true => self.may(Duty::CountAsAvailable(common), cx.now()),
-                false => self.state_of(*disk, cx) < State::Behind && !self.abstains(*disk, cx.now()),
-            };
-            is_fit && present.contains(disk)
-        };
+        let works = |disk: &DiskId| present.contains(disk) && self.counts_as_available(*disk, common, cx);
         let (working, broken): (Vec<DiskId>, Vec<DiskId>) = voters.iter().copied().partition(works);
         let quorum = quorum_of(voters.len());
         let members = &self.known.members;

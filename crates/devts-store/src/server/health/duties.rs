@@ -1,23 +1,26 @@
 //! [`Member::may`]: what the health of a replica allows it to do.
 //!
 //! The inputs are a full disk, a hung write, the [`State`] of the replica's monitor, the condition of its
-//! state machine, and a suspended vote. Whether Raft allows an action is a separate question.
+//! state machine, and a suspended vote. Whether an action is safe is a separate question: Raft decides that,
+//! and [`rules::voting`](crate::rules::voting) for the votes of a disk that may have been rolled back.
 
 use crate::server::common::Common;
+use crate::server::context::Cx;
 use crate::server::member::Member;
+use crate::storage::record::DiskId;
 use devts::__private::health::State;
 use std::time::Duration;
 
-/// The duties that also depend on the state machine take [`Common`], which has it.
+/// The duties that also depend on the state machine take [`Common`], which owns it.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::server) enum Duty<'a> {
     /// Get requests from the load balancer.
     Serve(&'a Common),
-    /// Send Raft messages. A node that may not is *silent*: it neither leads nor follows, so that its peers
-    /// elect another one.
+    /// Send Raft messages, which includes votes. A node that may not is *silent*: it neither leads nor
+    /// follows, so that its peers elect another one.
     Replicate,
     /// Confirm a leader for a read, and count as a working voter when another one wants to leave.
-    Vote,
+    Attest,
     /// Campaign in a store without a leader, and lead it. Even a failed replica is better than none.
     Lead,
     /// Lead without asking a peer to take over.
@@ -44,7 +47,7 @@ impl Member {
                 has_space && keeps_up() && common.host.problem(Some(&self.replica)).is_none()
             }
             Duty::Replicate => can_write(),
-            Duty::Vote => can_write() && has_vote(),
+            Duty::Attest => can_write() && has_vote(),
             Duty::Lead => has_space,
             Duty::KeepLeading(common) => {
                 !self.hinders_peers(common, now) && !common.host.is_broken(&self.replica, now)
@@ -59,6 +62,15 @@ impl Member {
                     && has_vote()
                     && common.host.has_state(&self.replica)
             }
+        }
+    }
+
+    /// Returns whether a disk counts towards the failures that the store tolerates. A peer does not report
+    /// all inputs of [`Duty::CountAsAvailable`], so only its state and its vote are judged.
+    pub(super) fn counts_as_available(&self, disk: DiskId, common: &Common, cx: &Cx) -> bool {
+        match disk == self.known.me {
+            true => self.may(Duty::CountAsAvailable(common), cx.now()),
+            false => self.state_of(disk, cx) < State::Behind && !self.abstains(disk, cx.now()),
         }
     }
 

@@ -21,6 +21,9 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 /// reach a voter.
 const JOIN_STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The reason of a replica that may not serve, if no more specific one is known.
+const CANNOT_SERVE: &str = "the store's replica cannot serve";
+
 /// What a new node still needs before a deployment may stop the next instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum JoinStep {
@@ -115,7 +118,7 @@ impl Server {
             .map(String::from)
             .or_else(|| self.doubt_about_data(cx))
             .or_else(|| self.common.host.problem(self.phase.replica()))
-            .or_else(|| unfit?.why_unwell(&self.common, cx))
+            .or_else(|| Some(unfit?.why_unwell(&self.common, cx).unwrap_or_else(|| CANNOT_SERVE.into())))
     }
 
     /// Returns whether the node is waiting for a step that has not timed out.

@@ -172,7 +172,7 @@ impl Member {
     pub(in crate::server) fn should_yield_to(&self, others: &BTreeSet<DiskId>) -> bool {
         let founders = self.replica.founders();
         !self.has_had_leader()
-            && self.persistence.is_at_rest()
+            && !self.persistence.has_pending_write()
             && founders != others
             && new_store_yields_to(founders, others, &self.known.members.of_store(others))
     }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// How long a peer's fitness counts. The peer repeats its report for as long as it has a problem.
 const TTL: Duration = INTERVAL.saturating_mul(3);
-/// The same for the state of its health. A slow node's reports may be late, which must not return its vote.
+/// The same for the state of its health. A late report must not make a slow peer count as well again.
 const STATE_TTL: Duration = HANGS_AFTER;
 
 /// The default is the fitness of a node without a problem.
@@ -64,7 +64,7 @@ impl Member {
     /// hung, or is still missing committed entries.
     pub(in crate::server) fn is_stalled(&self, disk: DiskId, now: Duration) -> bool {
         if disk == self.known.me {
-            return !self.may(Duty::Vote, now) || self.replica.is_missing_commits();
+            return !self.may(Duty::Attest, now) || self.replica.is_missing_commits();
         }
         let fitness = self.peers.fitness(disk, now);
         fitness.is_abstaining || fitness.is_stalled

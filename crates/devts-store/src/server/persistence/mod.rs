@@ -97,9 +97,9 @@ impl Persistence {
         self.state == JournalState::Idle
     }
 
-    /// Returns whether no checkpoint is being written either.
-    pub(super) fn is_at_rest(&self) -> bool {
-        self.is_idle() && !self.checkpoints.is_writing()
+    /// Returns whether a write to the journal or a checkpoint has yet to complete.
+    pub(super) fn has_pending_write(&self) -> bool {
+        !self.is_idle() || self.checkpoints.is_writing()
     }
 
     /// Returns whether a write is waiting for free space.

@@ -3,8 +3,8 @@
 //! A node sends the commands of its callers once they pass [`admission`]. The leader appends them, and
 //! keeps these invariants:
 //!
-//! * Every appended write and command counts against its sender's share until its entry is applied or
-//!   replaced, and a write gets at most one response.
+//! * A write or a command of a caller counts against its sender's share until its entry is applied or
+//!   replaced, or a full disk makes the leader abandon it. A write gets at most one response.
 //! * A batch that was sent ahead is appended only directly after the previous batch of its sender, so the
 //!   commands of a node keep their order.
 //! * At most one batch of ticks is in the log unapplied.
@@ -17,7 +17,6 @@ mod timers;
 pub(super) mod upgrades;
 mod writes;
 
-use super::Server;
 use crate::raft::replica::Applied;
 use crate::storage::record::Position;
 use crate::waiters::writers::Writers;
@@ -62,12 +61,5 @@ impl Proposals {
 
     pub(super) fn on_peer_gone(&mut self, node: NodeId) {
         self.last_forwarded.remove(&node);
-    }
-}
-
-impl Server {
-    /// Returns the writes that wait for the Raft log, if this node has one.
-    pub(crate) fn writers(&mut self) -> Option<&mut Writers> {
-        self.phase.member_mut().map(|member| &mut member.proposals.writers)
     }
 }

@@ -1,4 +1,4 @@
-//! Writes at the leader.
+//! Writes to the map: the leader appends them, and the sender also watches its own log for their outcome.
 
 use crate::raft::message::{ClientResponse, Refusal};
 use crate::server::Server;
@@ -7,8 +7,8 @@ use crate::server::member::Member;
 use crate::storage::map::{Namespace, Write};
 use crate::storage::record::Position;
 use crate::waiters::writers::Writer;
-use devts::NodeId;
 use devts::handlers::Reply;
+use devts::{Feed, NodeId};
 
 impl Member {
     /// Returns whether this node may serve reads and append proposals.
@@ -67,5 +67,25 @@ impl Server {
         member.proposals.writers.add(at, writer);
         self.advance(cx);
         Some(at)
+    }
+
+    /// Registers a write that a local task is about to send to the leader of `term`. Returns its outcome in
+    /// this node's log, or `None` if this node has no log.
+    pub(crate) fn on_write_sent(&mut self, id: u64, write: Write, term: u64) -> Option<Feed<ClientResponse>> {
+        Some(self.phase.member_mut()?.proposals.writers.sent(id, write, term))
+    }
+
+    /// Takes the position at which the leader has appended such a write.
+    pub(crate) fn on_write_placed(&mut self, id: u64, at: Position) {
+        if let Some(member) = self.phase.member_mut() {
+            member.proposals.writers.placed(id, at, member.replica.applied());
+        }
+    }
+
+    /// Stops waiting for the position of such a write, because no response will arrive.
+    pub(crate) fn on_write_lost(&mut self, id: u64) {
+        if let Some(member) = self.phase.member_mut() {
+            member.proposals.writers.lost(id);
+        }
     }
 }

@@ -187,7 +187,7 @@ impl Server {
     }
 
     fn ask_leader(&self, leader: NodeId, request: IndexRequest, cx: &Cx) {
-        let member = self.phase.member().filter(|member| member.may(Duty::Vote, cx.now()));
+        let member = self.phase.member().filter(|member| member.may(Duty::Attest, cx.now()));
         let attestation = member.and_then(|member| member.replica.attestation());
         let timeout = request.timeout.max(MIN_TIMEOUT);
         let node = cx.handle();

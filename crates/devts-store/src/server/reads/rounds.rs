@@ -125,7 +125,7 @@ impl Server {
     }
 
     pub(crate) fn on_ping(&mut self, ping: Ping, cx: &mut Cx) {
-        let member = self.phase.member().filter(|member| member.may(Duty::Vote, cx.now()));
+        let member = self.phase.member().filter(|member| member.may(Duty::Attest, cx.now()));
         if let Some(echo) = member.and_then(|member| member.replica.echo(ping)) {
             _ = cx.send(cx.from(), echo);
         }
