@@ -7,9 +7,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// The state of a node, ordered from the best to the worst.
+/// How much attention the state of a node needs, ordered from the least to the most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Health {
+pub(crate) enum Severity {
     Ready,
     Gone,
     Joining,
@@ -17,14 +17,14 @@ pub(crate) enum Health {
     Down,
 }
 
-impl Health {
-    pub(crate) fn of(node: &KnownNode) -> Health {
+impl Severity {
+    pub(crate) fn of(node: &KnownNode) -> Severity {
         match node.state {
-            NodeState::Member if node.ready || node.kind == GUEST => Health::Ready,
-            NodeState::Member => Health::Joining,
-            NodeState::Suspected => Health::Suspected,
-            NodeState::Down => Health::Down,
-            _ => Health::Gone,
+            NodeState::Member if node.ready || node.kind == GUEST => Severity::Ready,
+            NodeState::Member => Severity::Joining,
+            NodeState::Suspected => Severity::Suspected,
+            NodeState::Down => Severity::Down,
+            _ => Severity::Gone,
         }
     }
 }
@@ -47,7 +47,7 @@ impl<'a> Instance<'a> {
         let instance = |((_, address), known): (_, Vec<&'a KnownNode>)| {
             let mut nodes = known.clone();
             nodes.retain(|node| !is_replaced(node, &known));
-            nodes.sort_by_key(|node| (Reverse(Health::of(node)), &node.kind));
+            nodes.sort_by_key(|node| (Reverse(Severity::of(node)), &node.kind));
             Instance { address, nodes }
         };
         by_address.into_iter().map(instance).collect()
@@ -65,14 +65,14 @@ impl<'a> Instance<'a> {
         list_kinds(self.nodes.iter().map(|node| &*node.kind))
     }
 
-    pub(crate) fn health(&self) -> Health {
-        Health::of(self.nodes[0])
+    pub(crate) fn severity(&self) -> Severity {
+        Severity::of(self.nodes[0])
     }
 
     /// Describes the worst state, and names the kinds that are in this state unless all are.
     pub(crate) fn state(&self, known: &Nodes) -> String {
         let state = known.state(self.nodes[0]);
-        let worst = self.nodes.iter().filter(|node| Health::of(node) == self.health());
+        let worst = self.nodes.iter().filter(|node| Severity::of(node) == self.severity());
         if worst.clone().count() == self.nodes.len() {
             return state;
         }
@@ -108,7 +108,7 @@ pub(crate) fn list_kinds<'a>(kinds: impl IntoIterator<Item = &'a str>) -> String
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use super::{Health, Instance};
+    use super::{Instance, Severity};
     use devts::remote::KnownNode;
     use serde_json::json;
 
@@ -121,10 +121,10 @@ pub(crate) mod tests {
         serde_json::from_value(node).unwrap()
     }
 
-    fn grouped(nodes: &[KnownNode]) -> Vec<(Vec<u64>, Health, bool)> {
+    fn grouped(nodes: &[KnownNode]) -> Vec<(Vec<u64>, Severity, bool)> {
         let summary = |instance: &Instance| {
             let ids = instance.nodes.iter().map(|node| node.id.get()).collect();
-            (ids, instance.health(), instance.is_shared())
+            (ids, instance.severity(), instance.is_shared())
         };
         Instance::group(nodes).iter().map(summary).collect()
     }
@@ -133,20 +133,20 @@ pub(crate) mod tests {
     fn failed_node_counts_until_one_of_its_kind_replaces_it() {
         let mut nodes =
             vec![node(1, 1, "chat", "down"), node(2, 1, "kv", "down"), node(3, 1, "chat", "member")];
-        assert_eq!(grouped(&nodes), [(vec![2, 3], Health::Down, true)]);
+        assert_eq!(grouped(&nodes), [(vec![2, 3], Severity::Down, true)]);
         nodes.push(node(4, 1, "kv", "suspected"));
-        assert_eq!(grouped(&nodes), [(vec![4, 3], Health::Suspected, true)]);
+        assert_eq!(grouped(&nodes), [(vec![4, 3], Severity::Suspected, true)]);
     }
 
     #[test]
     fn member_replaces_failed_node_even_if_its_clock_is_behind() {
         let nodes = [node(9, 1, "kv", "down"), node(1, 1, "kv", "member")];
-        assert_eq!(grouped(&nodes), [(vec![1], Health::Ready, false)]);
+        assert_eq!(grouped(&nodes), [(vec![1], Severity::Ready, false)]);
     }
 
     #[test]
     fn guest_at_the_port_of_a_failed_node_is_a_separate_entry() {
         let nodes = [node(1, 1, "kv", "down"), node(2, 1, devts::membership::GUEST, "member")];
-        assert_eq!(grouped(&nodes), [(vec![1], Health::Down, false), (vec![2], Health::Ready, false)]);
+        assert_eq!(grouped(&nodes), [(vec![1], Severity::Down, false), (vec![2], Severity::Ready, false)]);
     }
 }

@@ -3,7 +3,7 @@
 use crate::access::{Access, Guest};
 use crate::changes;
 use crate::failure::Failure;
-use crate::instances::{Health, Instance};
+use crate::instances::{Instance, Severity};
 use crate::nodes::Nodes;
 use crate::output::{BAD, GOOD, Lines, WARNING, json, line, note};
 use crate::table::{Cell, table};
@@ -99,20 +99,20 @@ async fn warn_of_fragile_stores(guest: &Guest) {
 }
 
 fn node_row(known: &Nodes, node: &KnownNode) -> [Cell; 4] {
-    let state = Cell::styled(known.state(node), style(Health::of(node)));
+    let state = Cell::styled(known.state(node), style(Severity::of(node)));
     [known.name(node.id).into(), (&node.kind).into(), node.address.into(), state]
 }
 
 fn instance_row(known: &Nodes, instance: &Instance) -> [Cell; 3] {
-    let state = Cell::styled(instance.state(known), style(instance.health()));
+    let state = Cell::styled(instance.state(known), style(instance.severity()));
     [instance.address.into(), instance.kinds().into(), state]
 }
 
-fn style(health: Health) -> Style {
-    match health {
-        Health::Ready => GOOD,
-        Health::Gone => Style::new(),
-        Health::Joining | Health::Suspected => WARNING,
-        Health::Down => BAD,
+fn style(severity: Severity) -> Style {
+    match severity {
+        Severity::Ready => GOOD,
+        Severity::Gone => Style::new(),
+        Severity::Joining | Severity::Suspected => WARNING,
+        Severity::Down => BAD,
     }
 }

@@ -147,7 +147,7 @@ impl Flow {
 
 /// The waiting messages of one lane.
 #[derive(Debug, Default)]
-pub(super) struct Backlog {
+pub(super) struct BulkBacklog {
     /// No flow is empty.
     flows: SortedMap<u64, Flow>,
     /// The size classes of the incomplete messages.
@@ -157,7 +157,7 @@ pub(super) struct Backlog {
     bytes: usize,
 }
 
-impl Backlog {
+impl BulkBacklog {
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }

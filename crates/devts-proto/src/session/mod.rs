@@ -42,7 +42,7 @@ use crate::time::Instant;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use assemble::Inbound;
-use backlog::{Backlog, PacedLane};
+use backlog::{BulkBacklog, PacedLane};
 use channels::Channels;
 use core::mem;
 use lane::SendBuffer;
@@ -114,7 +114,7 @@ pub struct Session {
     /// The messages that lower the interest in a request, if the call lane ends with them.
     interests_tail: Tail,
     /// One for each of the [`PACED_LANES`].
-    backlogs: [Backlog; 2],
+    backlogs: [BulkBacklog; 2],
     pacer: Pacer,
     reply_pieces: Pieces,
     /// The unacknowledged sends and channel openings, in lane order.
@@ -279,7 +279,7 @@ impl Session {
         Ok(())
     }
 
-    fn paced(&mut self, lane: Lane) -> (&mut Backlog, PacedLane<'_>) {
+    fn paced(&mut self, lane: Lane) -> (&mut BulkBacklog, PacedLane<'_>) {
         let paced = PacedLane {
             lane,
             buffer: &mut self.outgoing[lane as usize],

@@ -114,7 +114,7 @@ impl Dispatch {
         }
     }
 
-    /// Runs an item that [`Backlog::pop_closure`](super::backlog::Backlog::pop_closure) has returned.
+    /// Runs an item that [`ItemBacklog::pop_closure`](super::backlog::ItemBacklog::pop_closure) has returned.
     async fn run_closure(&mut self, item: Item) {
         match item {
             Item::Job(job) => self.job(job).await,

@@ -40,7 +40,7 @@ use crate::queues::outbox::HandledOwn;
 use crate::sync::waiters::Woken;
 use crate::unread::Unread;
 use any_node::AnyNode;
-use backlog::Backlog;
+use backlog::ItemBacklog;
 use confirmations::HeldQueries;
 use devts_proto::sorted::SortedSet;
 use devts_proto::{Life, NodeId};
@@ -88,7 +88,7 @@ pub(crate) struct Dispatch {
     unread_check: UnreadCheck,
     /// The origins that are not ignored, but whose last events were skipped and are missing from the journal.
     unrecorded: SortedSet<Life>,
-    backlog: Backlog,
+    backlog: ItemBacklog,
     /// The runtime's clock, cached after the last turn or mailbox poll.
     now: Duration,
     /// The time at which dispatch last yielded.
@@ -148,7 +148,7 @@ impl Dispatch {
             unread: Unread::default(),
             unread_check: UnreadCheck::default(),
             unrecorded: SortedSet::new(),
-            backlog: Backlog::default(),
+            backlog: ItemBacklog::default(),
             now: core.runtime.now(),
             last_yield: core.runtime.now(),
             handled: 0,

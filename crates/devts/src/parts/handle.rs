@@ -1,7 +1,7 @@
 //! [`PartHandle`], through which a part reaches its peers and its own later turns. It hides the type of the
 //! node and the name of the part, so that neither appears in the part's type.
 
-use super::pacing::Backlogs;
+use super::pacing::PeerBacklogs;
 use super::prefixed::{PartName, Prefixed};
 use crate::api::cluster::Cluster;
 use crate::api::emit::Unsent;
@@ -70,7 +70,7 @@ pub(super) struct Registration {
     /// The kind of the node's type.
     pub(super) node_kind: &'static str,
     pub(super) routes: Routes,
-    pub(super) backlogs: Backlogs,
+    pub(super) backlogs: PeerBacklogs,
 }
 
 /// The handle of a [`Part`](super::Part) `P`. It dereferences to the node's [`Cluster`], and is cheap to
@@ -173,7 +173,7 @@ impl<P: 'static> PartHandle<P> {
         }
     }
 
-    pub(super) fn backlogs(&self) -> &Backlogs {
+    pub(super) fn backlogs(&self) -> &PeerBacklogs {
         &self.registration.backlogs
     }
 

@@ -1,7 +1,7 @@
 //! Adds the handlers and hooks of a part to the table of its node.
 
 use super::handle::{LOG_TARGET, PartHandle, Registration, Route, Routes};
-use super::pacing::Backlogs;
+use super::pacing::PeerBacklogs;
 use super::part::{Part, PartEvents};
 use super::prefixed::{PartName, Prefixed};
 use crate::api::context::Context;
@@ -33,7 +33,7 @@ impl<N: Node> Events<N> {
         let mut table = Table::<N, P, Name> { events: self, place, routes: Vec::new(), name: PhantomData };
         P::events(&mut table);
         let Table { place, routes, .. } = table;
-        let backlogs = Backlogs::default();
+        let backlogs = PeerBacklogs::default();
         let registration =
             Arc::new(Registration { name: Name::NAME, node_kind: N::kind(), routes, backlogs });
         self.parts.push(Box::new(Hooks { place, registration }));

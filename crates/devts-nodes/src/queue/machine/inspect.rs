@@ -3,7 +3,7 @@
 use super::Queues;
 use super::command::RunLimits;
 use super::job::State;
-use super::postponed::Backlog;
+use super::postponed::BacklogEstimate;
 use super::state::{QueueState, millis};
 use crate::queue::capacity::Usage;
 use crate::queue::header::{Lane, content};
@@ -68,7 +68,7 @@ impl Queues {
         id: JobId,
         delay: u64,
         time: Duration,
-    ) -> (u64, Option<Backlog>) {
+    ) -> (u64, Option<BacklogEstimate>) {
         let Some(queue) = self.queues.get(queue) else { return (0, None) };
         let now = queue.now(millis(time));
         (queue.jobs.postponed.waited(id, now), queue.jobs.postponed.backlog(id, delay, now))

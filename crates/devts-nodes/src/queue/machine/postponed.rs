@@ -65,7 +65,7 @@ struct Flow {
 
 /// What a job can expect that waits for a rate limit together with many others.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Backlog {
+pub(crate) struct BacklogEstimate {
     /// The average time between two completions.
     pub(crate) interval: u64,
     /// How long the postponed jobs of its lane will take to complete.
@@ -127,7 +127,7 @@ impl Postponed {
     }
 
     /// Returns the backlog of a job that is postponed again by `delay`, if the job is part of one.
-    pub(super) fn backlog(&self, id: JobId, delay: u64, now: u64) -> Option<Backlog> {
+    pub(super) fn backlog(&self, id: JobId, delay: u64, now: u64) -> Option<BacklogEstimate> {
         let lane = self.lanes.get(&self.jobs.get(&id)?.lane)?;
         let flow = self.flow.as_ref().filter(|flow| !flow.has_ended(now))?;
         // The next completion is a delay away. Without it, a burst would seem to take no time.
@@ -142,7 +142,7 @@ impl Postponed {
         let at_equal_rate = ahead.saturating_mul(elapsed) / flow.completed;
         let at_own_rate =
             lane.jobs.saturating_mul(now.saturating_sub(lane.since)).checked_div(lane.completed);
-        (ahead >= MIN_BACKLOG).then_some(Backlog {
+        (ahead >= MIN_BACKLOG).then_some(BacklogEstimate {
             interval: elapsed / flow.completed,
             drain_time: at_equal_rate.min(at_own_rate.unwrap_or(u64::MAX)),
             horizon: horizon.min(self.waited(id, now).saturating_mul(EXTRAPOLATION)),

@@ -1,14 +1,14 @@
 //! Decides when a postponed job runs again, and logs jobs that are postponed again and again.
 //!
 //! A rate limiter gives all jobs the same wait, after which it admits only a few. If they all returned on
-//! time, the number of runs would be quadratic. The jobs of such a [`Backlog`] are therefore spread over the
-//! first half of the time that it takes to drain. They then return three to four times as fast as they
-//! complete, which keeps the limiter busy even if the estimate is wrong by a factor of two.
+//! time, the number of runs would be quadratic. The jobs of such a backlog are therefore spread over the
+//! first half of the time that it takes to drain ([`BacklogEstimate`]). They then return three to four times
+//! as fast as they complete, which keeps the limiter busy even if the estimate is wrong by a factor of two.
 
 use super::context::Context;
 use super::round_end::end_round;
 use crate::queue::machine::command::{ClaimedJob, Outcome};
-use crate::queue::machine::postponed::Backlog;
+use crate::queue::machine::postponed::BacklogEstimate;
 use crate::queue::machine::state::millis;
 use crate::queue::parent::Parent;
 use devts_store::internal::attempt::MAX_DURATION;
@@ -72,7 +72,7 @@ fn requested_delay(when: When, time: Duration) -> Option<u64> {
 }
 
 /// Returns the delay of a job in a backlog, or `None` if the usual delay applies.
-fn spread(context: &Context, job: &ClaimedJob, requested: u64, backlog: Backlog) -> Option<u64> {
+fn spread(context: &Context, job: &ClaimedJob, requested: u64, backlog: BacklogEstimate) -> Option<u64> {
     // A limiter without burst loses the time between a free permit and the next job. So one job at a time,
     // the probe, returns exactly when the limiter has said.
     let probe_delay = requested.max((backlog.interval / 8).clamp(MIN_PROBE_DELAY, MIN_DELAY));

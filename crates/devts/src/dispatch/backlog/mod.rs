@@ -19,7 +19,7 @@ const IN_ORDER: Duration = Duration::from_millis(10);
 
 /// The queue of pending items. See the module documentation.
 #[derive(Debug, Default)]
-pub(super) struct Backlog {
+pub(super) struct ItemBacklog {
     /// All items in arrival order. It is empty while there are `lanes`.
     in_order: VecDeque<Item>,
     lanes: Option<Lanes>,
@@ -28,7 +28,7 @@ pub(super) struct Backlog {
     bytes: usize,
 }
 
-impl Backlog {
+impl ItemBacklog {
     pub(super) fn is_empty(&self) -> bool {
         self.lanes.as_ref().map_or(self.in_order.is_empty(), Lanes::is_empty)
     }

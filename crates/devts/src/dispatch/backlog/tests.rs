@@ -1,6 +1,6 @@
 //! Tests the order in which the backlog hands out its items.
 
-use super::{Backlog, IN_ORDER};
+use super::{IN_ORDER, ItemBacklog};
 use crate::dispatch::SLOW_TURN;
 use crate::queues::interests::Interests;
 use crate::queues::mailbox::{Item, PeerCall, RequestTimes};
@@ -65,7 +65,7 @@ fn name(item: &Item) -> String {
 /// A backlog and its clock.
 #[derive(Default)]
 struct Rig {
-    backlog: Backlog,
+    backlog: ItemBacklog,
     interests: Interests,
     now: Duration,
 }

@@ -51,10 +51,10 @@ impl Event for Probe {
 /// The backlog for each peer. Events are sent under this lock, because both turns and the tasks that await
 /// probes send them, and their order must be kept.
 #[derive(Default)]
-pub(super) struct Backlogs(Mutex<SortedMap<Life, Backlog>>);
+pub(super) struct PeerBacklogs(Mutex<SortedMap<Life, PeerBacklog>>);
 
 #[derive(Default)]
-struct Backlog {
+struct PeerBacklog {
     /// Invariant: while an event is queued for a reachable peer, a probe is in flight.
     queue: VecDeque<Queued>,
     queued_bytes: usize,
@@ -73,7 +73,7 @@ struct Queued {
     scope: Scope,
 }
 
-impl Backlog {
+impl PeerBacklog {
     fn excess(&self, cluster: &Cluster) -> usize {
         let capacity = cluster.config().outgoing + cluster.config().engine.session;
         (self.queued_bytes + self.sent_bytes).saturating_sub(capacity)
@@ -134,7 +134,7 @@ impl<P: 'static> PartHandle<P> {
         }
     }
 
-    fn fill_window(&self, peer: Life, backlog: &mut Backlog) {
+    fn fill_window(&self, peer: Life, backlog: &mut PeerBacklog) {
         while !backlog.queue.is_empty() {
             let is_window_full = backlog.sent_bytes >= backlog.window.size();
             if is_window_full || self.core.outbox().excess(peer.node) >= OUTBOX_EXCESS_MAX {
@@ -150,7 +150,7 @@ impl<P: 'static> PartHandle<P> {
         }
     }
 
-    fn probe(&self, peer: Life, backlog: &mut Backlog) {
+    fn probe(&self, peer: Life, backlog: &mut PeerBacklog) {
         let handle = self.clone();
         let mut round_trip = Box::pin(async move {
             let started = handle.now();
