@@ -3,8 +3,8 @@
 
 use super::env::peer::Backoff;
 use super::env::{gossip, infos};
-use super::events::bystanders::Ignored;
 use super::events::credit;
+use super::events::ignorers::Ignored;
 use super::join::Seed;
 use super::rpc::RequestArgs;
 use super::{CallError, ChannelEnd, CloseReason, Engine, Outcome, RunMark, Stage, StateRefusal, Target, rpc};

@@ -71,9 +71,9 @@ impl Engine {
                     link.flow.positions.get(&origin).copied()
                 }
             };
-            // A bystander of this node also ignores its earlier processes, and has only their positions.
+            // An ignorer of this node also ignores its earlier processes, and has only their positions.
             let shared =
-                env.links.values().filter(|link| !link.flow.is_bystander).filter_map(has).max().unwrap_or(0);
+                env.links.values().filter(|link| !link.flow.is_ignorer).filter_map(has).max().unwrap_or(0);
             self.events
                 .history
                 .after(origin, shared)

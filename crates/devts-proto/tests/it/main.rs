@@ -6,7 +6,6 @@
 mod common;
 
 mod acks;
-mod bystanders;
 mod certificates;
 mod churn;
 mod cluster_names;
@@ -21,6 +20,7 @@ mod fuzzed;
 mod history_model;
 mod hostile_reports;
 mod hostile_tunnels;
+mod ignorers;
 mod interleavings;
 mod large_clusters;
 mod receive_budget;

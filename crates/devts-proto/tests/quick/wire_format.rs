@@ -167,7 +167,7 @@ fn keep_data_hint_matches_golden_bytes() {
 }
 
 #[test]
-fn bystander_hints_match_golden_bytes() {
+fn ignorer_hints_match_golden_bytes() {
     assert_golden_hint(Hint::Ignores(true), 0xcb, seal(0xcb, &bytes("01")));
     assert_golden_hint(Hint::Skip { last: 5 }, 0xcc, seal(0xcc, &bytes("0500000000000000")));
 }

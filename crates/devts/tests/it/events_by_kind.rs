@@ -233,12 +233,12 @@ async fn node_that_skips_unhandled_events_gets_a_later_type_that_it_handles_or_f
 async fn node_gets_the_unhandled_events_of_a_kind_that_its_process_lacks(runtime: ArcRuntime) {
     let writer = ledger(&runtime, ()).await.unwrap();
     ledger(&runtime, writer.address()).await.unwrap();
-    let bystander = chat(&runtime, writer.address()).await.unwrap();
+    let other_kind = chat(&runtime, writer.address()).await.unwrap();
     for number in 0..10 {
         writer.emit(Note(number)).await.unwrap();
         runtime.sleep(SECOND).await;
     }
-    assert_eq!(bystander.stats().await.unwrap().counted.engine.events_delivered, 10);
+    assert_eq!(other_kind.stats().await.unwrap().counted.engine.events_delivered, 10);
 }
 
 async fn events_of_a_guest_are_not_ignored(runtime: ArcRuntime) {

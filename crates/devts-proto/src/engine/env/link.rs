@@ -143,7 +143,7 @@ pub(crate) struct EventFlow {
     /// the peer's position.
     pub(crate) missed: Vec<(Life, u64)>,
     /// The peer ignores this node's events.
-    pub(crate) is_bystander: bool,
+    pub(crate) is_ignorer: bool,
     pub(crate) positions: Vector,
     /// How many origins in `positions` were unknown to this node when the peer listed them.
     pub(crate) unknown: usize,

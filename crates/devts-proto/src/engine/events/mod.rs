@@ -6,12 +6,12 @@
 
 pub(super) mod acks;
 pub(super) mod ages;
-pub(super) mod bystanders;
 pub(super) mod checksums;
 pub(super) mod credit;
 pub(super) mod emitters;
 pub(super) mod expired;
 mod forwarding;
+pub(super) mod ignorers;
 pub(super) mod open_streams;
 pub(super) mod pace;
 pub(super) mod positions;
@@ -36,11 +36,11 @@ use crate::wire::Frame;
 use acks::{ACK_BYTES, MAX_ORIGINS};
 use ages::ReceivedAge;
 use alloc::vec::Vec;
-use bystanders::{Ignored, Skips};
 use bytes::Bytes;
 use checksums::ChecksumCache;
 use emitters::Emitters;
 use expired::Needs;
+use ignorers::{Ignored, Skips};
 use open_streams::OpenStreams;
 use repair::Repair;
 use topology::topology;

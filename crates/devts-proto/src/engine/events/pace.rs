@@ -6,7 +6,7 @@
 
 use super::EventDelivery;
 use super::acks::ACK_BYTES;
-use super::bystanders::is_awaited_recipient;
+use super::ignorers::is_awaited_recipient;
 use super::topology::topology;
 use super::window::{self, SendWindow};
 use crate::engine::env::Env;

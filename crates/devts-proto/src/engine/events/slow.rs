@@ -6,7 +6,7 @@
 //! left to the failure detector.
 
 use super::EventDelivery;
-use super::bystanders::is_awaited_recipient;
+use super::ignorers::is_awaited_recipient;
 use super::topology::topology;
 use super::tree::lag::{LAG_CHECKS, Positions};
 use super::window::{is_awaited, reached};

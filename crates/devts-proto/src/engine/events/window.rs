@@ -10,7 +10,7 @@
 //!
 //! Events between the two watermarks are retained on a best-effort basis, until the history is full.
 
-use super::bystanders::is_awaited_recipient;
+use super::ignorers::is_awaited_recipient;
 use super::pace::Throttling;
 use super::topology::{Topology, topology};
 use super::tree::lag::ArrivalHistory;
@@ -263,7 +263,7 @@ impl EventDelivery {
         share(env, active.count() + 1)
     }
 
-    /// Broadcasts the stable position if it has changed. Bystanders retain no events, so they do not need it.
+    /// Broadcasts the stable position if it has changed. Ignorers retain no events, so they do not need it.
     pub(crate) fn announce_stable(&mut self, env: &mut Env) {
         if env.stable == self.window.announced {
             return;
@@ -271,7 +271,7 @@ impl EventDelivery {
         self.window.announced = env.stable;
         self.window.acked_at_announcement = self.window.acked;
         let frame = Frame::Stable { origin: env.own_life(), upto: env.stable };
-        env.send_where(|link| !link.flow.is_bystander, &frame);
+        env.send_where(|link| !link.flow.is_ignorer, &frame);
     }
 }
 

@@ -91,9 +91,9 @@ impl EventDelivery {
         // Type entries must precede the events that refer to them.
         self.write_types(env, id, origin, out);
         let may_skip =
-            self.skips.has_bystanders() && origin == env.own_life() && topology(env).may_skip_events();
+            self.skips.has_ignorers() && origin == env.own_life() && topology(env).may_skip_events();
         let Some(link) = env.links.get_mut(&id) else { return StopReason::NothingLeft };
-        if may_skip && link.flow.is_bystander {
+        if may_skip && link.flow.is_ignorer {
             self.skips.write(link, origin, env.config.checksum, out);
             return StopReason::NothingLeft;
         }

@@ -1,16 +1,16 @@
 //! Spares a node the events of an origin that it ignores.
 //!
-//! A *bystander* of an origin is a node that ignores it, and a *recipient* is a node that does not. A
-//! bystander announces itself with [`Hint::Ignores`]. In a full mesh, the origin then sends it an occasional
+//! An *ignorer* of an origin is a node that ignores it, and a *recipient* is a node that does not. An
+//! ignorer announces itself with [`Hint::Ignores`]. In a full mesh, the origin then sends it an occasional
 //! [`Hint::Skip`] in place of its events. Three rules keep the guarantees for recipients:
 //!
-//! - **The origin still waits for bystanders.** A sponsor's positions become a joiner's baseline, so the
-//!   origin must retain its events until every possible sponsor has acknowledged them. This also lets a
-//!   bystander become a recipient at any time.
+//! - **The origin still waits for ignorers.** A sponsor's positions become a joiner's baseline, so the
+//!   origin must retain its events until every possible sponsor has acknowledged them. This also lets an
+//!   ignorer become a recipient at any time.
 //! - **A skip never passes the highest position that a recipient in another process has acknowledged.**
-//!   Otherwise, after the origin crashes, a bystander could announce events that no node has, and every
+//!   Otherwise, after the origin crashes, an ignorer could announce events that no node has, and every
 //!   recipient would report a gap. The limit is lifted while the origin waits for no such recipient.
-//! - **Bystanders count neither as fast receivers nor as copies**, and are blamed only for the skips that
+//! - **Ignorers count neither as fast receivers nor as copies**, and are blamed only for the skips that
 //!   they were sent.
 
 use super::EventDelivery;
@@ -31,11 +31,11 @@ use alloc::vec::Vec;
 
 /// The number of emitted bytes after which a skip is due. Capped at a quarter of the send window.
 const SKIP_BYTES: u64 = 256 * 1024;
-/// The number of heartbeat intervals after which a skip is due. Most members of a service are bystanders, so
+/// The number of heartbeat intervals after which a skip is due. Most members of a service are ignorers, so
 /// frequent skips and their acknowledgements would cost as much as the events.
 const SKIP_HEARTBEATS: u32 = 2;
 
-/// What a bystander knows about the events of an origin that it ignores.
+/// What an ignorer knows about the events of an origin that it ignores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ignored {
     /// It needs none of them.
@@ -45,26 +45,26 @@ pub(crate) enum Ignored {
     KnownTypes,
 }
 
-/// How far the bystanders of this node may skip its events.
+/// How far the ignorers of this node may skip its events.
 #[derive(Debug, Default)]
 pub(super) struct Skips {
-    /// Whether any link has ever had a bystander. Without one, this module costs a single branch.
-    has_bystanders: bool,
-    /// The position to which bystanders should advance, as soon as a recipient has acknowledged it.
+    /// Whether any link has ever had an ignorer. Without one, this module costs a single branch.
+    has_ignorers: bool,
+    /// The position to which ignorers should advance, as soon as a recipient has acknowledged it.
     due: u64,
     /// The time, and the cumulative emitted bytes, at which `due` was last raised.
     due_at: Instant,
     due_after_bytes: u64,
-    /// The position to which bystanders may advance now.
+    /// The position to which ignorers may advance now.
     allowed: u64,
 }
 
 impl Skips {
-    pub(super) fn has_bystanders(&self) -> bool {
-        self.has_bystanders
+    pub(super) fn has_ignorers(&self) -> bool {
+        self.has_ignorers
     }
 
-    /// Returns the highest position that a peer could have acknowledged, if the peer is a bystander.
+    /// Returns the highest position that a peer could have acknowledged, if the peer is an ignorer.
     pub(super) fn limit_for(
         &self,
         links: &Table<LinkId, Link>,
@@ -89,16 +89,16 @@ impl EventDelivery {
     /// Handles a peer's announcement of whether it ignores this node's events.
     pub(crate) fn on_ignores(&mut self, env: &mut Env, id: LinkId, ignores: bool) {
         let Some(link) = env.links.get_mut(&id) else { return };
-        link.flow.is_bystander = ignores;
-        self.skips.has_bystanders |= ignores;
+        link.flow.is_ignorer = ignores;
+        self.skips.has_ignorers |= ignores;
         env.request_write(id);
         self.update_window(env);
     }
 
-    /// Lets bystanders advance if a skip is due and a recipient has the events.
+    /// Lets ignorers advance if a skip is due and a recipient has the events.
     #[inline]
     pub(crate) fn release_skips(&mut self, env: &mut Env) {
-        if self.skips.has_bystanders && self.skips.allowed < self.window.last {
+        if self.skips.has_ignorers && self.skips.allowed < self.window.last {
             self.advance_skips(env);
         }
     }
@@ -116,10 +116,10 @@ impl EventDelivery {
             return;
         }
         let replicated = highest_replicated(env).unwrap_or(last).min(last);
-        // A cluster that has just become a tree owes its bystanders the events that they have not skipped.
+        // A cluster that has just become a tree owes its ignorers the events that they have not skipped.
         if replicated > skips.allowed || !topology(env).may_skip_events() {
             skips.allowed = skips.allowed.max(replicated);
-            for link in env.links.values_mut().filter(|link| link.flow.is_bystander) {
+            for link in env.links.values_mut().filter(|link| link.flow.is_ignorer) {
                 link.has_payload = true;
                 link.request_write(&mut env.out);
             }
@@ -140,7 +140,7 @@ fn highest_replicated(env: &Env) -> Option<u64> {
 /// Returns whether a peer gets skips in place of this node's events.
 fn gets_skips(links: &Table<LinkId, Link>, neighbours: &Neighbours, peer: &Peer) -> bool {
     let link = peer.link.and_then(|link| links.get(&link));
-    link.is_some_and(|link| link.flow.is_bystander) && Topology::of(neighbours).may_skip_events()
+    link.is_some_and(|link| link.flow.is_ignorer) && Topology::of(neighbours).may_skip_events()
 }
 
 /// Returns whether a peer receives this node's events, and the emitters wait for it.
@@ -150,7 +150,7 @@ pub(super) fn is_awaited_recipient(env: &Env, peer: &Peer) -> bool {
         && is_awaited(&env.links, &env.members, &env.neighbours, peer)
 }
 
-// ---- The bystander's side ----
+// ---- The ignorer's side ----
 
 impl EventDelivery {
     pub(crate) fn is_ignored(&self, origin: Life) -> bool {

@@ -12,8 +12,8 @@ fn ignore(world: &mut World, host: usize, ignores: bool) {
     world.drive(host);
 }
 
-/// Returns a cluster in which host 1 is a bystander, and all later hosts are recipients.
-fn with_bystander(count: usize) -> World {
+/// Returns a cluster in which host 1 is an ignorer, and all later hosts are recipients.
+fn with_ignorer(count: usize) -> World {
     let mut world = cluster(count);
     world.run(SECOND);
     ignore(&mut world, 1, true);
@@ -40,8 +40,8 @@ fn assert_no_gaps(world: &World) {
 }
 
 #[test]
-fn bystander_gets_the_position_and_recipients_get_the_events() {
-    let mut world = with_bystander(3);
+fn ignorer_gets_the_position_and_recipients_get_the_events() {
+    let mut world = with_ignorer(3);
     emit(&mut world, 100);
     world.run(2 * SECOND);
     assert_eq!(world.events(2, 0), (1..=100).collect::<Vec<_>>());
@@ -51,9 +51,9 @@ fn bystander_gets_the_position_and_recipients_get_the_events() {
 }
 
 #[test]
-fn bystanders_do_not_limit_an_emitter_that_fills_its_window() {
+fn ignorers_do_not_limit_an_emitter_that_fills_its_window() {
     for count in [2, 3] {
-        let mut world = with_bystander(count);
+        let mut world = with_ignorer(count);
         for _ in 0..400 {
             if !world.hosts[0].engine.may_emit() {
                 world.drive(0);
@@ -69,7 +69,7 @@ fn bystanders_do_not_limit_an_emitter_that_fills_its_window() {
 
 #[test]
 fn skip_does_not_pass_the_events_that_a_recipient_has() {
-    let mut world = with_bystander(3);
+    let mut world = with_ignorer(3);
     emit(&mut world, 5);
     world.run(2 * SECOND);
     world.hosts[2].suspended = true;
@@ -83,7 +83,7 @@ fn skip_does_not_pass_the_events_that_a_recipient_has() {
 /// Such a recipient crashes together with the origin.
 #[test]
 fn recipient_in_the_same_process_does_not_release_a_skip() {
-    let mut world = with_bystander(3);
+    let mut world = with_ignorer(3);
     let sibling = world.start(4, &[0]);
     world.run(SECOND);
     world.hosts[sibling].engine.set_address(address(0));
@@ -98,9 +98,9 @@ fn recipient_in_the_same_process_does_not_release_a_skip() {
 }
 
 #[test]
-fn crash_of_the_origin_around_a_join_through_a_bystander_leaves_no_gap() {
+fn crash_of_the_origin_around_a_join_through_an_ignorer_leaves_no_gap() {
     for crash_after_ms in 0..40 {
-        let mut world = with_bystander(3);
+        let mut world = with_ignorer(3);
         emit(&mut world, 5);
         world.hosts[0].engine.hasten();
         let joiner = world.start(4, &[1]);
@@ -120,8 +120,8 @@ fn crash_of_the_origin_around_a_join_through_a_bystander_leaves_no_gap() {
 }
 
 #[test]
-fn recipient_repairs_from_another_recipient_although_a_bystander_is_ahead() {
-    let mut world = with_bystander(4);
+fn recipient_repairs_from_another_recipient_although_an_ignorer_is_ahead() {
+    let mut world = with_ignorer(4);
     block(&mut world, 0, 2);
     emit(&mut world, 10);
     world.run(SECOND);
@@ -132,9 +132,9 @@ fn recipient_repairs_from_another_recipient_although_a_bystander_is_ahead() {
 }
 
 #[test]
-fn bystander_that_stops_ignoring_gets_every_later_event() {
+fn ignorer_that_stops_ignoring_gets_every_later_event() {
     for switch_after_ms in 0..8 {
-        let mut world = with_bystander(3);
+        let mut world = with_ignorer(3);
         emit(&mut world, 5);
         world.hosts[0].engine.hasten();
         world.drive(0);
@@ -151,8 +151,8 @@ fn bystander_that_stops_ignoring_gets_every_later_event() {
 }
 
 #[test]
-fn bystander_stays_one_on_a_new_link() {
-    let mut world = with_bystander(3);
+fn ignorer_stays_one_on_a_new_link() {
+    let mut world = with_ignorer(3);
     world.break_streams(0, 1);
     emit(&mut world, 10);
     world.run(5 * SECOND);
@@ -160,8 +160,8 @@ fn bystander_stays_one_on_a_new_link() {
 }
 
 #[test]
-fn bystander_does_not_count_as_a_copy_of_the_events() {
-    let mut world = with_bystander(3);
+fn ignorer_does_not_count_as_a_copy_of_the_events() {
+    let mut world = with_ignorer(3);
     world.kill(2);
     assert!(world.run_until(20 * SECOND, |world| !world.view(0).contains(&id(3))));
     emit(&mut world, 3);
@@ -172,8 +172,8 @@ fn bystander_does_not_count_as_a_copy_of_the_events() {
 }
 
 #[test]
-fn bystander_is_not_blamed_for_a_stalled_recipient() {
-    let mut world = with_bystander(3);
+fn ignorer_is_not_blamed_for_a_stalled_recipient() {
+    let mut world = with_ignorer(3);
     world.hosts[2].handlers_stalled = true;
     for _ in 0..2000 {
         if world.hosts[0].engine.may_emit() {
@@ -221,9 +221,9 @@ fn recipients_get_every_event_while_the_cluster_becomes_a_tree_and_a_mesh_again(
     assert_no_gaps(&world);
 }
 
-/// The origin may have added a type that the bystander needs, and only a repair would reveal that.
+/// The origin may have added a type that the ignorer needs, and only a repair would reveal that.
 #[test]
-fn bystander_of_the_known_types_fetches_the_last_events_of_a_failed_origin() {
+fn ignorer_of_the_known_types_fetches_the_last_events_of_a_failed_origin() {
     let mut world = cluster(3);
     world.run(SECOND);
     let origin = world.life(0);
