@@ -50,7 +50,7 @@ impl Driver {
             return;
         }
         self.isolation.waits_until = Some(now + WAITS_BETWEEN);
-        let seeds = self.core.seeds_with_faults(self.seeds.iter().map(|seed| seed.name.as_str()), |_| true);
+        let seeds = self.core.seeds_with_faults(self.links.seed_names(), |_| true);
         let whom = awaited(self.core.config.engine.expect, lock(&self.core.joining.joiners).len() + 1);
         self.core.log_line(
             Level::Info,
@@ -64,7 +64,7 @@ impl Driver {
         let sees_other_process =
             self.engine.view().any(|claim| !claim.is_guest() && claim.address != address);
         // The oldest node reports for the whole process.
-        if sees_other_process || self.port.as_ref().is_some_and(|port| !port.is_acceptor()) {
+        if sees_other_process || self.links.port().is_some_and(|port| !port.is_acceptor()) {
             self.isolation.alone_since = None;
             return;
         }
@@ -74,7 +74,7 @@ impl Driver {
         }
         self.isolation.reported_at = now;
         let is_other = |seed: &&str| self.core.seed_fault(seed) != Some(SeedFault::Itself);
-        let others = self.seeds.iter().map(|seed| seed.name.as_str()).filter(is_other);
+        let others = self.links.seed_names().filter(is_other);
         let others = self.core.seeds_with_faults(others, |_| true);
         if !others.is_empty() {
             let minutes = now.since(since).as_secs() / 60;

@@ -5,7 +5,7 @@
 //! debug level. A node without a process logs those at the info level.
 
 use super::Driver;
-use super::port::Registration;
+use super::links::port::Registration;
 use crate::diagnostics::names::{Name, Names};
 use crate::diagnostics::why::Votes;
 use crate::members::member::{Member, PeerEvent};
@@ -64,7 +64,7 @@ impl Driver {
     }
 
     fn logs_instances(&self) -> bool {
-        self.port.as_ref().is_some_and(Registration::is_acceptor)
+        self.links.port().is_some_and(Registration::is_acceptor)
     }
 
     /// Logs that this node has joined or founded a cluster.
@@ -91,7 +91,7 @@ impl Driver {
                 format!("joined {cluster} of {} nodes through {}", members.count(), self.name(seed))
             }
         };
-        let level = if self.port.is_none() || logs_instances { Level::Info } else { Level::Debug };
+        let level = if self.links.port().is_none() || logs_instances { Level::Info } else { Level::Debug };
         self.core.log_line(level, TARGET, text);
     }
 
@@ -108,7 +108,7 @@ impl Driver {
         // The initial members are already summarized in one line. Guests join on every invocation of the
         // `devts` command, and are of no interest to operators.
         let is_detail = !self.joined || is_initial || change.member.is_guest();
-        let level = if is_detail || self.port.is_some() { Level::Debug } else { Level::Info };
+        let level = if is_detail || self.links.port().is_some() { Level::Debug } else { Level::Info };
         // Both lines need a pass over all members, so compute them only if they will be logged.
         if log::log_enabled!(target: TARGET, level) {
             self.core.log_line(level, TARGET, self.member_line(change, word));

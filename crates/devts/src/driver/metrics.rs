@@ -189,7 +189,7 @@ impl Driver {
 
     /// A random id in a label would create new time series at each start, so a `Process` replaces it.
     fn node_labels(&self) -> Vec<Label> {
-        let node = match &self.port {
+        let node = match self.links.port() {
             Some(port) => port.stable_name().to_owned(),
             None => self.core.node.to_string(),
         };

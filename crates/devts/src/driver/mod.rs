@@ -3,41 +3,32 @@
 //! The driver is a hand-written future that never blocks on a peer or a handler. Each link has its own waker,
 //! so a wakeup only polls the links that are ready.
 
-pub(crate) mod accept;
 mod advertised;
 mod answers;
 pub(crate) mod auto_address;
 mod budget;
-mod buffer;
 mod calls;
 mod channels;
-mod close;
 mod commands;
 pub(crate) mod descriptors;
-pub(crate) mod dial;
 mod duplicates;
 pub(crate) mod earlier_events;
 mod ends;
-mod hello;
 mod isolation;
-mod link;
+pub(crate) mod links;
 pub(crate) mod listen;
 mod member_log;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod outputs;
 mod own_channels;
-pub(crate) mod port;
 pub(crate) mod resolver;
 mod reunion;
 mod routing;
-mod seeds;
 mod startup;
 mod state_requests;
 mod stats;
 mod statuses;
-mod streams;
-mod untrusted;
 mod usage;
 mod watchdog;
 
@@ -47,29 +38,25 @@ use crate::node_core::{Cause, Core};
 use crate::queues::batch;
 use crate::queues::command::Commands;
 use crate::queues::mailbox::Item;
-use crate::queues::report::Report;
 use crate::secure::Secure;
-use accept::HandshakeBudget;
 use advertised::NameWatcher;
 use answers::Answers;
-use buffer::Buffer;
+use bytes::Bytes;
 use calls::Calls;
 use devts_proto::engine::Engine;
 use devts_proto::sorted::SortedSet;
-use devts_proto::table::Table;
 use devts_proto::{Instant, Life, LinkId};
 use devts_rt::BoxFuture;
 use ends::EndedLives;
 use futures_util::FutureExt;
 use futures_util::future::AbortHandle;
 use isolation::Isolation;
-use link::{LinkStream, Ready};
+use links::Links;
+use links::port::Registration;
 use log::Level;
 use member_log::Remnants;
-use port::Registration;
 use reunion::Reunion;
 use routing::Routing;
-use seeds::Seed;
 use startup::StartupWait;
 use state_requests::StateRequests;
 use std::collections::VecDeque;
@@ -79,7 +66,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use untrusted::Untrusted;
 use watchdog::Watchdog;
 
 /// The number of rounds after which the driver yields to other tasks.
@@ -95,32 +81,15 @@ const NOTE_ORIGINS_EVERY: Duration = Duration::from_secs(10);
 pub(crate) struct Driver {
     core: Arc<Core>,
     engine: Engine,
-    /// The seed addresses, indexed by `Target::Seed`.
-    seeds: Vec<Seed>,
     dispatch: AbortHandle,
-    links: Table<LinkId, LinkStream>,
-    /// The TLS configuration. `None` if links are plaintext.
-    secure: Option<Secure>,
-    /// Set if the node belongs to a `Process`, whose nodes share a port.
-    port: Option<Registration>,
-    untrusted: Untrusted,
-    handshakes: HandshakeBudget,
+    links: Links,
     answers: Answers,
-    ready: Arc<Ready>,
-    /// Links to read in the next round.
-    to_read: Vec<LinkId>,
-    /// Links to read in this round.
-    reading: Vec<LinkId>,
-    /// Links with data to write.
-    to_write: Vec<LinkId>,
-    buffer: Buffer,
     /// Buffers that are swapped with those of the outbox.
     queue: Commands,
     taken: Vec<batch::Buffer>,
     /// While the events taken from the outbox are waiting for their fsync, the sequence number of the last
     /// one.
     unsynced: Option<u64>,
-    reports: Vec<Report>,
     /// Items for dispatch, passed on at the end of a round.
     items: VecDeque<Item>,
     ended_lives: EndedLives,
@@ -214,26 +183,16 @@ impl Driver {
         // The types must be added first, because every handshake sends them.
         engine.add_types(core.outbox().types.take_fresh());
         engine.join(now, seeds.len(), must_join);
+        let name_watcher = NameWatcher::default();
         Driver {
             core,
             engine,
-            seeds: seeds.into_iter().map(Seed::new).collect(),
             dispatch,
-            links: Table::default(),
-            secure,
-            port,
-            untrusted: Untrusted::default(),
-            handshakes: HandshakeBudget::default(),
+            links: Links::new(seeds, secure, port, name_watcher.clone()),
             answers: Answers::default(),
-            ready: Arc::default(),
-            to_read: Vec::new(),
-            reading: Vec::new(),
-            to_write: Vec::new(),
-            buffer: Buffer::new(),
             queue: Commands::default(),
             taken: Vec::new(),
             unsynced: None,
-            reports: Vec::new(),
             items: VecDeque::new(),
             ended_lives: EndedLives::default(),
             routing: Routing::default(),
@@ -255,7 +214,7 @@ impl Driver {
             isolation: Isolation::default(),
             reunion: Reunion::default(),
             remnants: Remnants::default(),
-            name_watcher: NameWatcher::default(),
+            name_watcher,
             checks_at: now + WATCHDOG_INTERVAL,
             origins_noted: now,
             #[cfg(feature = "metrics")]
@@ -265,13 +224,19 @@ impl Driver {
 
     /// Runs one iteration of the event loop. Returns whether more work is ready.
     fn round(&mut self, now: Instant) -> bool {
-        self.reload_credentials(now);
-        self.take_reports(now);
-        self.take_handovers(now);
+        self.links.reload_credentials(&self.core, &mut self.engine, now);
+        self.links.take_reports(&self.core, &mut self.engine, now);
+        for handover in self.links.take_handovers() {
+            if let Some((link, bytes)) = self.links.adopt(&self.core, &mut self.engine, now, handover) {
+                self.receive(now, link, bytes);
+            }
+        }
         self.take_commands(now);
         self.review_subscriptions();
-        self.ready.take(&mut self.to_read);
-        self.read(now);
+        self.links.start_reading();
+        while let Some((link, bytes)) = self.links.read(&self.core, &mut self.engine, now) {
+            self.receive(now, link, bytes);
+        }
         if now >= self.engine_deadline {
             self.engine.handle_timeout(now);
         }
@@ -285,11 +250,18 @@ impl Driver {
         if !self.items.is_empty() {
             self.core.mailbox.append(&mut self.items);
         }
-        let more = self.write_all(now);
+        let more = self.links.write_all(&mut self.engine, now);
         self.core.counted().engine = self.engine.counters();
         self.end_turns(now);
         self.leave_if_done(now);
-        more || !self.to_read.is_empty() || self.engine.has_output()
+        more || self.links.has_unread() || self.engine.has_output()
+    }
+
+    /// Passes received plaintext to the engine.
+    fn receive(&mut self, now: Instant, link: LinkId, bytes: Bytes) {
+        // These bytes may concern an event that was emitted after a subscription had started.
+        self.review_subscriptions();
+        self.engine.handle_received(now, link, bytes);
     }
 
     // ---- Timers ----
@@ -433,8 +405,7 @@ impl Driver {
         }
         self.engine.leave(now);
         self.perform_outputs(now);
-        // Dropping the remaining links closes them.
-        self.links.clear();
+        self.links.close_all();
     }
 
     fn is_done(&self) -> bool {
@@ -449,7 +420,7 @@ impl Future for Driver {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = &mut *self;
         this.core.driver.register(cx.waker());
-        this.ready.register(cx.waker());
+        this.links.register(cx.waker());
         for _ in 0..ROUNDS {
             let now = Instant::from_origin(this.core.runtime.now());
             let busy = this.round(now);

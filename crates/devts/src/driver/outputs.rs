@@ -1,8 +1,7 @@
 //! Executes the engine's outputs in order.
 
-use super::{Driver, seeds};
+use super::Driver;
 use crate::api::handle::StopError;
-use crate::driver::dial::{DialTarget, dial};
 use crate::members::announcement::{Announcement, Availability};
 use crate::members::member::{Member, PeerEvent};
 use crate::members::views::View;
@@ -15,11 +14,9 @@ use crate::queues::skipped::Skip;
 use crate::sync::lock;
 use crate::text::one_line;
 use crate::traces::TRACEPARENT;
-use devts_proto::engine::{
-    Call, ChangeKind, CloseReason, DialBack, MemberChange, Output, Refusal, Room, Target, Undeliverable,
-};
+use devts_proto::engine::{Call, ChangeKind, DialBack, MemberChange, Output, Refusal, Room, Undeliverable};
 use devts_proto::member::Known;
-use devts_proto::{Instant, Life, LinkId, NodeId};
+use devts_proto::{Instant, Life, NodeId};
 use log::Level;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -44,14 +41,9 @@ impl Driver {
                     self.initial_members.clear(); // from now on, their joins are reported
                     break;
                 }
-                Output::Dial { link, to } => self.dial(link, to),
-                Output::Write(link) => {
-                    if let Some(open) = self.links.get_mut(&link) {
-                        open.has_output = true;
-                        self.to_write.push(link);
-                    }
-                }
-                Output::Close { link, reason, last } => self.close(link, &reason, &last),
+                Output::Dial { link, to } => self.links.dial(&self.core, link, to, self.joined),
+                Output::Write(link) => self.links.request_write(link),
+                Output::Close { link, reason, last } => self.links.close(&self.core, link, &reason, &last),
                 Output::Joined { donors } => self.joined(now, donors),
                 Output::Refused { refusal, text } => self.refused(refusal, &text),
                 Output::SeedRefused { refusal, text } => self.seed_refused(refusal, &text),
@@ -205,46 +197,6 @@ impl Driver {
         }
     }
 
-    fn dial(&mut self, link: LinkId, to: Target) {
-        let goal = match to {
-            Target::Seed(index) => self.start_seed_dial(link, index),
-            Target::Address(address) => DialTarget::Address(address),
-        };
-        dial(&self.core, link, goal);
-    }
-
-    fn close(&mut self, id: LinkId, reason: &CloseReason, last: &[u8]) {
-        if let Some(why) = seeds::close_fault(reason) {
-            self.note_seed(id, why);
-        }
-        let peer = self.links.get(&id).map(|link| link.peer);
-        if peer.is_some() {
-            self.name_watcher.link_closed();
-        }
-        let name = || peer.map_or("a peer".into(), |peer| peer.to_string());
-        let machine = || peer.map_or(String::new(), |peer| peer.ip().to_string());
-        match reason {
-            CloseReason::Misbehaved(text) => {
-                let text = format!("closing the connection to {}, which broke the protocol: {text}", name());
-                self.warn_of_peer(&format!("misbehaved {}", machine()), &text);
-            }
-            CloseReason::Unwelcome(refusal, text) => {
-                let text = format!("refused {}: {refusal}: {}", name(), one_line(text));
-                self.warn_of_peer(&format!("{refusal} {}", machine()), &text);
-            }
-            reason => self.core.log_line(
-                Level::Debug,
-                "devts::transport",
-                format_args!("closing link {}: {reason:?}", id.0),
-            ),
-        }
-        let Some(link) = self.links.remove(&id).filter(|link| !link.is_broken()) else { return };
-        let (stream, rest) = link.into_rest(last);
-        if !rest.is_empty() {
-            super::close::close(&self.core, stream, rest);
-        }
-    }
-
     // ---- Membership ----
 
     /// Handles this node's admission to the cluster.
@@ -290,7 +242,7 @@ impl Driver {
         let why = if refusal == Refusal::NotThatNode { text.clone() } else { by_member() };
         self.core.log_problem(Level::Warn, "devts::membership", &why, &why);
         if !self.joined {
-            let untrusted = self.untrusted_seed().filter(|_| refusal == Refusal::NotThatNode);
+            let untrusted = self.links.untrusted_seed().filter(|_| refusal == Refusal::NotThatNode);
             self.core.joined(Err(untrusted.unwrap_or(JoinError::Refused { refusal, text })));
             self.core.stop(Cause::Requested);
         }

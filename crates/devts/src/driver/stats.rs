@@ -1,8 +1,7 @@
 //! Collects the statistics of the driver, the queues and the engine.
 
 use super::Driver;
-use super::link::LinkStream;
-use super::link::MAX_WRITE;
+use super::links::MAX_WRITE;
 use crate::diagnostics::stats::{NodeCounters, Queue, Stats, Unit};
 use crate::sync::lock;
 use devts_proto::Instant;
@@ -15,7 +14,7 @@ impl Driver {
         let engine = &self.engine;
         let counted = NodeCounters { engine: engine.counters(), ..*core.counted() };
         let channel = core.config.engine.initial_channel_window();
-        let connections = self.links.len() + self.core.closing_streams.count();
+        let connections = self.links.connections(core);
         let [batch, calls, itself] = core.outbox().queues();
         let mut queues = vec![
             batch,
@@ -30,12 +29,7 @@ impl Driver {
             Queue::new("held", Unit::Bytes, Some(core.config.held()), [core.mailbox.held()]),
             core.views.queue(),
             core.subscribers.queue(),
-            Queue::new(
-                "streams",
-                Unit::Bytes,
-                Some(MAX_WRITE),
-                self.links.values().map(LinkStream::unwritten),
-            ),
+            Queue::new("streams", Unit::Bytes, Some(MAX_WRITE), self.links.unwritten()),
             Queue::new("connections", Unit::Items, Some(core.config.connections), [connections])
                 .refused(counted.connections_refused),
             core.lines.queue(),

@@ -27,7 +27,7 @@ impl Driver {
 
     pub(super) fn report_usage(&self) {
         let core = &self.core;
-        let connections = self.links.len() + self.core.closing_streams.count();
+        let connections = self.links.connections(core);
         core.report_usage("connections", connections as u64, core.config.connections as u64, || {
             "At the limit, new connections are closed. Raise `connections`, and `ulimit -n` with it".into()
         });

@@ -24,7 +24,7 @@ pub use settings::seeds_from_env;
 
 use crate::api::node::Node;
 use crate::api::setting::Setting;
-use crate::driver::port::Port;
+use crate::driver::links::port::Port;
 use crate::node_core::Core;
 use crate::start::builder::{Builder, Starter, join};
 use crate::start::inherited::Inherited;

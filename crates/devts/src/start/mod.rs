@@ -28,8 +28,8 @@ pub(crate) mod unjoined;
 
 use crate::config::OnMinority;
 use crate::dispatch::any_node::NewNode;
+use crate::driver::links::port::{Endpoint, Port};
 use crate::driver::listen::{ListenAddresses, listen};
-use crate::driver::port::{Endpoint, Port};
 use crate::driver::resolver::Resolver;
 use crate::driver::{auto_address, descriptors};
 use crate::node_core::Core;

@@ -5,7 +5,7 @@ use crate::api::state_hooks::StateHooks;
 use crate::config::{Config, ConfigError, OnMinority, OnPanic};
 use crate::data::Owner;
 use crate::diagnostics::monitor::{NoopObserver, Observer};
-use crate::driver::port::Port;
+use crate::driver::links::port::Port;
 use crate::members::info::{InfoError, Published};
 use crate::members::kind::{self, KindTag};
 use crate::members::origins::Origins;

@@ -1,8 +1,9 @@
 //! Tracks the dials of each seed address and why the last one failed. Log lines and join errors report these
 //! reasons.
 
-use super::Driver;
+use super::Links;
 use super::dial::DialTarget;
+use crate::node_core::Core;
 use crate::node_core::seed_fault::SeedFault;
 use crate::sync::lock;
 use crate::text::one_line;
@@ -11,7 +12,7 @@ use devts_proto::engine::{CloseReason, DialFailure, Refusal};
 
 /// A seed address.
 pub(super) struct Seed {
-    pub(super) name: String,
+    name: String,
     /// The number of dials so far.
     dials: usize,
     /// The link of the last dial.
@@ -22,20 +23,23 @@ impl Seed {
     pub(super) fn new(name: String) -> Seed {
         Seed { name, dials: 0, link: None }
     }
+
+    /// Starts a dial of this address, and returns its target.
+    pub(super) fn start_dial(&mut self, link: LinkId, has_joined: bool) -> DialTarget {
+        (self.dials, self.link) = (self.dials + 1, Some(link));
+        DialTarget::Seed { name: self.name.clone(), before: self.dials - 1, joined: has_joined }
+    }
 }
 
-impl Driver {
-    /// Starts a dial of the seed address at `index`, and returns its target.
-    pub(super) fn start_seed_dial(&mut self, link: LinkId, index: usize) -> DialTarget {
-        let seed = &mut self.seeds[index];
-        (seed.dials, seed.link) = (seed.dials + 1, Some(link));
-        DialTarget::Seed { name: seed.name.clone(), before: seed.dials - 1, joined: self.joined }
+impl Links {
+    pub(in crate::driver) fn seed_names(&self) -> impl Iterator<Item = &str> {
+        self.seeds.iter().map(|seed| seed.name.as_str())
     }
 
     /// Records why a link failed, if that link belongs to the most recent dial of a seed address.
-    pub(super) fn note_seed(&self, link: LinkId, why: SeedFault) {
+    pub(super) fn note_seed(&self, core: &Core, link: LinkId, why: SeedFault) {
         if let Some(seed) = self.seeds.iter().find(|seed| seed.link == Some(link)) {
-            lock(&self.core.joining.seed_faults).insert(seed.name.clone(), why);
+            lock(&core.joining.seed_faults).insert(seed.name.clone(), why);
         }
     }
 }

@@ -72,8 +72,8 @@ impl Drop for InUse {
     }
 }
 
-impl Buffer {
-    pub(super) fn new() -> Buffer {
+impl Default for Buffer {
+    fn default() -> Buffer {
         Buffer {
             memory: Memory::zeroed(),
             encrypted: Memory::default(),
@@ -81,7 +81,9 @@ impl Buffer {
             small_reads: 0,
         }
     }
+}
 
+impl Buffer {
     /// Returns the space for a read of up to `len` bytes.
     pub(super) fn space(&mut self, len: usize) -> &mut [u8] {
         &mut self.memory.space()[..len]
@@ -118,7 +120,7 @@ mod tests {
 
     #[test]
     fn buffers_are_not_changed_while_in_use_and_return_to_the_pool() {
-        let mut buffer = Buffer::new();
+        let mut buffer = Buffer::default();
         let mut read = |with: u8, len: usize| {
             buffer.space(len).fill(with);
             (buffer.take(len), lock(&buffer.free).len())

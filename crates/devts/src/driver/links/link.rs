@@ -1,7 +1,7 @@
 //! The byte stream of a link, with its write buffer, its waker and its optional TLS session.
 
 use super::buffer::{Buffer, MAX_READ};
-use super::hello::HelloReader;
+use super::port::HelloReader;
 use crate::secure::{self, Fault, Secure, Tls};
 use crate::sync::lock;
 use bytes::Bytes;
@@ -28,7 +28,7 @@ const MAX_SLICES: usize = 16;
 const ENCRYPT_AT_ONCE: usize = 64 * 1024;
 
 /// The maximum write size. Slow links use smaller writes, so that heartbeats are not stuck behind bulk data.
-pub(super) const MAX_WRITE: usize = 256 * 1024;
+pub(in crate::driver) const MAX_WRITE: usize = 256 * 1024;
 const FIRST_WRITE: usize = 16 * 1024;
 const MIN_WRITE: usize = 4 * 1024;
 /// The target duration of one write.
@@ -398,7 +398,7 @@ mod tests {
         let mut link = link(Scripted { reads, ..Scripted::default() });
         link.buffer(Instant::ZERO).0.buffer().push(1);
         assert!(link.write(Instant::ZERO) && link.is_broken() && !link.has_more());
-        let mut buffer = Buffer::new();
+        let mut buffer = Buffer::default();
         let mut read = || match link.read(&mut buffer, 9) {
             Read::Bytes(bytes) => Some(bytes.len()),
             Read::Nothing => None,

@@ -1,10 +1,12 @@
 //! Accepts connections and limits pending handshakes, so that a connection flood cannot lock out members.
 
-use super::budget::Budget;
-use super::{Driver, descriptors};
+use super::Links;
+use crate::driver::budget::Budget;
+use crate::driver::descriptors;
 use crate::node_core::Core;
 use crate::queues::report::Report;
 use crate::text::address::canonical;
+use devts_proto::engine::Engine;
 use devts_proto::sorted::SortedSet;
 use devts_proto::{Instant, LinkId};
 use devts_rt::Listener;
@@ -44,44 +46,51 @@ pub(crate) async fn accept(core: Arc<Core>, listener: Arc<dyn Listener>) {
 /// The rate limiter for handshakes with non-member addresses.
 pub(super) type HandshakeBudget = Budget<IpAddr, RATE>;
 
-impl Driver {
-    /// Counts a connection that was closed because of a limit, and logs which limit it was.
-    fn over_limit(&self, limit: &str) {
-        self.core.counted().connections_refused += 1;
-        let text = format!("closed a connection after reaching the limit of {limit}");
-        self.core.log_problem(Level::Warn, "devts::transport", limit, text);
-    }
-
+impl Links {
     /// Returns whether to accept a connection, and evicts a pending handshake if necessary.
     ///
     /// If the source address has too many pending handshakes, its oldest one is closed. At the total
     /// connection limit, the oldest pending handshake of a non-member is closed. A connection from a member's
     /// address may evict any pending handshake, since members complete theirs quickly.
-    pub(super) fn may_accept(&mut self, now: Instant, source: IpAddr) -> bool {
+    pub(super) fn may_accept(
+        &mut self,
+        core: &Core,
+        engine: &mut Engine,
+        now: Instant,
+        source: IpAddr,
+    ) -> bool {
         // The other nodes of this process connect over loopback, whatever address they advertise.
-        let is_sibling = source.is_loopback() && self.core.addresses.shared_port.get().is_some();
-        let is_member = is_sibling || self.engine.view().any(|claim| claim.address.ip() == source);
+        let is_sibling = source.is_loopback() && core.addresses.shared_port.get().is_some();
+        let is_member = is_sibling || engine.view().any(|claim| claim.address.ip() == source);
         if self.secure.is_some() && !is_member && !self.handshakes.take(now, source) {
-            self.over_limit(&format!("{RATE} handshakes per second with non-member addresses"));
+            over_limit(core, &format!("{RATE} handshakes per second with non-member addresses"));
             return false;
         }
-        let full = self.links.len() + self.core.closing_streams.count() >= self.core.config.connections;
-        let pending = self.links.iter().filter(|(id, link)| link.accepted && !self.engine.is_greeted(**id));
+        let full = self.connections(core) >= core.config.connections;
+        let pending = self.streams.iter().filter(|(id, link)| link.accepted && !engine.is_greeted(**id));
         let pending: Vec<(LinkId, IpAddr)> = pending.map(|(id, link)| (*id, link.peer.ip())).collect();
-        if !full && pending.iter().filter(|(_, ip)| *ip == source).count() < self.core.config.ungreeted {
+        if !full && pending.iter().filter(|(_, ip)| *ip == source).count() < core.config.ungreeted {
             return true;
         }
-        let members: SortedSet<IpAddr> = self.engine.view().map(|claim| claim.address.ip()).collect();
+        let members: SortedSet<IpAddr> = engine.view().map(|claim| claim.address.ip()).collect();
         let may_close = |ip: &IpAddr| *ip == source || (full && (is_member || !members.contains(ip)));
         let pending = pending.iter().filter(|(_, ip)| may_close(ip));
         let oldest = pending.min_by_key(|(id, ip)| (members.contains(ip), *id)).map(|(id, _)| *id);
-        self.over_limit(&match full {
-            true => format!("{} connections in total (`connections`)", self.core.config.connections),
-            false => format!(
-                "{} connections from {source} without a handshake (`ungreeted`)",
-                self.core.config.ungreeted
-            ),
-        });
-        oldest.inspect(|oldest| self.drop_link(now, *oldest)).is_some()
+        let config = &core.config;
+        let limit = match full {
+            true => format!("{} connections in total (`connections`)", config.connections),
+            false => {
+                format!("{} connections from {source} without a handshake (`ungreeted`)", config.ungreeted)
+            }
+        };
+        over_limit(core, &limit);
+        oldest.inspect(|oldest| self.drop_link(core, engine, now, *oldest)).is_some()
     }
+}
+
+/// Counts a connection that was closed because of a limit, and logs which limit it was.
+fn over_limit(core: &Core, limit: &str) {
+    core.counted().connections_refused += 1;
+    let text = format!("closed a connection after reaching the limit of {limit}");
+    core.log_problem(Level::Warn, "devts::transport", limit, text);
 }

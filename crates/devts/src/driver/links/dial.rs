@@ -29,7 +29,7 @@ const STAGGER: Duration = Duration::from_millis(250);
 
 /// What to dial.
 #[derive(Debug)]
-pub(crate) enum DialTarget {
+pub(super) enum DialTarget {
     Seed {
         name: String,
         /// The number of earlier dials to this seed.
@@ -41,7 +41,7 @@ pub(crate) enum DialTarget {
 }
 
 /// Spawns a task that dials `goal` and reports the result to the driver.
-pub(crate) fn dial(core: &Arc<Core>, link: LinkId, goal: DialTarget) {
+pub(super) fn dial(core: &Arc<Core>, link: LinkId, goal: DialTarget) {
     let task_core = core.clone();
     core.tasks.spawn(async move {
         let result = connect(&task_core, goal).await;

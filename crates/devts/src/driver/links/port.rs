@@ -5,13 +5,14 @@
 //! has acted on it. Connections without a target (to a seed address, or for a founding vote) stay with the
 //! accepting node.
 
-use super::Driver;
+use super::Links;
 use super::accept::accept;
 use super::link::LinkStream;
 use crate::node_core::Core;
 use crate::sync::lock;
 use bytes::Bytes;
-use devts_proto::wire::Frame;
+use devts_proto::engine::Engine;
+use devts_proto::wire::{Decoder, Frame};
 use devts_proto::{Instant, LinkId, NodeId};
 use devts_rt::Listener;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -44,7 +45,7 @@ struct Tenant {
 
 /// An accepted connection, with the plaintext that has already been read from it.
 #[derive(Debug)]
-struct Handover {
+pub(in crate::driver) struct Handover {
     link: LinkStream,
     received: Bytes,
 }
@@ -121,13 +122,13 @@ impl Tenant {
 
 impl Registration {
     /// Whether this node is the oldest on the port, and so accepts its connections.
-    pub(super) fn is_acceptor(&self) -> bool {
+    pub(in crate::driver) fn is_acceptor(&self) -> bool {
         lock(&self.port.tenants).first().is_some_and(|oldest| Arc::ptr_eq(oldest, &self.tenant))
     }
 
     /// Returns the node's id if it survives a restart, and otherwise a name that does.
     #[cfg(feature = "metrics")]
-    pub(super) fn stable_name(&self) -> &str {
+    pub(in crate::driver) fn stable_name(&self) -> &str {
         &self.tenant.name
     }
 
@@ -151,15 +152,29 @@ impl Drop for Registration {
     }
 }
 
-impl Driver {
+/// Reads the first frame of an accepted connection, to learn which node the peer wants.
+#[derive(Debug)]
+pub(super) struct HelloReader {
+    decoder: Decoder,
+    /// The decoder fails on an oversized first frame, which bounds this buffer.
+    received: Vec<u8>,
+}
+
+impl HelloReader {
+    pub(super) fn new() -> HelloReader {
+        HelloReader { decoder: Decoder::new(crc32c::crc32c_append), received: Vec::new() }
+    }
+}
+
+impl Links {
     /// Hands the link to another node if `bytes` complete a `Hello` for it. Returns whether the link has
     /// moved.
     ///
     /// The caller passes all other bytes to the engine. That is safe for the start of a `Hello`, which the
     /// engine only buffers, and it lets the engine enforce the handshake timeout and report malformed input.
-    pub(super) fn hand_over(&mut self, now: Instant, id: LinkId, bytes: &Bytes) -> bool {
+    pub(super) fn hand_over(&mut self, engine: &mut Engine, now: Instant, id: LinkId, bytes: &Bytes) -> bool {
         let Some(port) = &self.port else { return false };
-        let Some(link) = self.links.get_mut(&id) else { return false };
+        let Some(link) = self.streams.get_mut(&id) else { return false };
         let Some(mut reader) = link.hello_reader.take() else { return false };
         reader.received.extend_from_slice(bytes);
         reader.decoder.push(bytes.clone());
@@ -172,8 +187,8 @@ impl Driver {
             Ok(Some(_)) | Err(_) => None,
         };
         let Some(sibling) = target.and_then(|node| port.sibling(node)) else { return false };
-        let link = self.links.remove(&id).expect("the link was found above");
-        self.engine.handle_link_down(now, id);
+        let link = self.streams.remove(&id).expect("the link was found above");
+        engine.handle_link_down(now, id);
 
         let mut inbox = lock(&sibling.inbox);
         if inbox.len() < sibling.core.config.connections {
@@ -187,17 +202,27 @@ impl Driver {
         true
     }
 
-    /// Adopts the connections that other nodes have accepted for this one.
-    pub(super) fn take_handovers(&mut self, now: Instant) {
-        let Some(port) = &self.port else { return };
-        let handovers = std::mem::take(&mut *lock(&port.tenant.inbox));
-        for Handover { link, received } in handovers {
-            if self.may_accept(now, link.peer.ip()) {
-                let id = self.engine.handle_accepted(now, link.peer);
-                self.links.insert(id, link.adopt(id, self.ready.clone()));
-                self.to_read.push(id);
-                self.pass_to_engine(now, id, received);
-            }
+    /// Takes the connections that other nodes have accepted for this one.
+    pub(in crate::driver) fn take_handovers(&self) -> Vec<Handover> {
+        self.port.as_ref().map_or(Vec::new(), |port| std::mem::take(&mut *lock(&port.tenant.inbox)))
+    }
+
+    /// Adopts a connection unless a limit or its credentials forbid that. Returns its link, and the plaintext
+    /// that the other node has read, which the caller must pass to the engine.
+    pub(in crate::driver) fn adopt(
+        &mut self,
+        core: &Core,
+        engine: &mut Engine,
+        now: Instant,
+        handover: Handover,
+    ) -> Option<(LinkId, Bytes)> {
+        let Handover { link, received } = handover;
+        if !self.may_accept(core, engine, now, link.peer.ip()) {
+            return None;
         }
+        let id = engine.handle_accepted(now, link.peer);
+        self.streams.insert(id, link.adopt(id, self.ready.clone()));
+        self.to_read.push(id);
+        self.check_credentials(core, engine, now, id).then_some((id, received))
     }
 }
