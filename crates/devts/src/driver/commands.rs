@@ -3,7 +3,6 @@
 use super::{Driver, Stopping};
 use crate::members::announcement::{Announcement, Availability};
 use crate::members::info::Published;
-use crate::queues::batch::Buffer;
 use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::Gate;
@@ -14,14 +13,11 @@ use std::time::Duration;
 impl Driver {
     /// Drains the outbox into the engine: first new types, then events, then commands.
     pub(super) fn take_commands(&mut self, now: Instant) {
-        if self.unsynced.is_some_and(|last| self.has_synced(last)) {
-            self.unsynced = None;
+        if self.intake.end_wait(&self.core) {
             self.pass_on(now);
         }
-        let urgent = self.take_outbox();
-        if self.unsynced.is_none() {
-            self.pass_on(now);
-        }
+        let urgent = self.intake.take_outbox(&self.core, &mut self.engine, self.joined);
+        self.pass_on(now);
         for command in urgent {
             self.perform(now, command, &[]);
         }
@@ -35,87 +31,12 @@ impl Driver {
         self.release();
     }
 
-    /// Takes the contents of the outbox, unless the previous batch is still waiting for its fsync. Returns
-    /// the urgent commands, which never wait.
-    ///
-    /// Commands are held back along with the events. A reply or call shows a peer that a handler has run, so
-    /// it must not leave the node before the events of that handler are durable.
-    fn take_outbox(&mut self) -> Vec<Command> {
-        let may_emit = self.joined && self.engine.may_emit();
-        let mut outbox = self.core.outbox();
-        let urgent = outbox.take_urgent();
-        if self.unsynced.is_none() {
-            let last = outbox.count();
-            let woken = outbox.swap(&mut self.queue, may_emit.then_some(&mut self.taken));
-            drop(outbox);
-            woken.wake();
-            self.unsynced = (!self.has_synced(last)).then_some(last);
-        }
-        urgent
-    }
-
-    /// Returns whether this node's events up to `last` are durable. Always true without a journal.
-    fn has_synced(&self, last: u64) -> bool {
-        self.core.log.as_ref().is_none_or(|log| log.is_durable(last))
-    }
-
-    /// Passes on the durable events of a batch whose later ones wait for a slow or a full disk.
-    ///
-    /// Their callers have been told that they are emitted, and a node that catches up waits for them.
-    pub(super) fn pass_on_durable_events(&mut self, now: Instant) {
-        self.take_delayed_events();
-        let (Some(last), Some(log)) = (self.unsynced, &self.core.log) else { return };
-        let taken: u64 = self.taken.iter().map(Buffer::count).sum();
-        let mut durable = taken.saturating_sub(last.saturating_sub(log.last_durable()));
-        self.pass_on_types();
-        for buffer in self.taken.iter_mut().filter(|buffer| !buffer.bytes.is_empty()) {
-            if durable == 0 {
-                break;
-            }
-            let mut front = buffer.take_front(durable);
-            durable -= front.count();
-            self.engine.emit(now, &front.marks, &mut front.bytes);
-        }
-    }
-
-    /// A batch that was taken while the send window was full has left its events in the outbox. This adds
-    /// them once the window has capacity, so that the durable ones need not wait for the rest of the batch.
-    fn take_delayed_events(&mut self) {
-        let lacks_events = self.unsynced.is_some() && self.taken.iter().all(|buffer| buffer.bytes.is_empty());
-        if lacks_events && self.joined && self.engine.may_emit() {
-            let mut outbox = self.core.outbox();
-            self.unsynced = Some(outbox.count());
-            let woken = outbox.take_events(&mut self.queue, &mut self.taken);
-            drop(outbox);
-            woken.wake();
-        }
-    }
-
-    fn pass_on_types(&mut self) {
-        if !self.queue.types.is_empty() {
-            self.engine.add_types(std::mem::take(&mut self.queue.types));
-        }
-    }
-
     fn pass_on(&mut self, now: Instant) {
-        self.pass_on_types();
-        for buffer in self.taken.iter_mut().filter(|buffer| !buffer.bytes.is_empty()) {
-            let capacity = buffer.bytes.capacity();
-            self.engine.emit(now, &buffer.marks, &mut buffer.bytes);
-            buffer.reset(capacity);
+        let Some(mut commands) = self.intake.pass_on(&mut self.engine, now) else { return };
+        for command in commands.list.drain(..) {
+            self.perform(now, command, &commands.bodies);
         }
-        for (via, events, calls) in self.queue.consumed.drain() {
-            self.engine.consumed(via, events, calls);
-        }
-        if !self.queue.list.is_empty() {
-            let mut list = std::mem::take(&mut self.queue.list);
-            let bodies = std::mem::take(&mut self.queue.bodies);
-            for command in list.drain(..) {
-                self.perform(now, command, &bodies);
-            }
-            (self.queue.list, self.queue.bodies) = (list, bodies);
-            self.queue.reset();
-        }
+        self.intake.recycle(commands);
     }
 
     fn perform(&mut self, now: Instant, command: Command, bodies: &[u8]) {

@@ -14,6 +14,7 @@ pub(crate) mod descriptors;
 mod duplicates;
 pub(crate) mod earlier_events;
 mod ends;
+mod intake;
 mod isolation;
 pub(crate) mod links;
 pub(crate) mod listen;
@@ -35,8 +36,6 @@ mod watchdog;
 use crate::members::announcement::Availability;
 use crate::members::member::PeerEvent;
 use crate::node_core::{Cause, Core};
-use crate::queues::batch;
-use crate::queues::command::Commands;
 use crate::queues::mailbox::Item;
 use crate::secure::Secure;
 use advertised::NameWatcher;
@@ -50,6 +49,7 @@ use devts_rt::BoxFuture;
 use ends::EndedLives;
 use futures_util::FutureExt;
 use futures_util::future::AbortHandle;
+use intake::Intake;
 use isolation::Isolation;
 use links::Links;
 use links::port::Registration;
@@ -84,12 +84,7 @@ pub(crate) struct Driver {
     dispatch: AbortHandle,
     links: Links,
     answers: Answers,
-    /// Buffers that are swapped with those of the outbox.
-    queue: Commands,
-    taken: Vec<batch::Buffer>,
-    /// While the events taken from the outbox are waiting for their fsync, the sequence number of the last
-    /// one.
-    unsynced: Option<u64>,
+    intake: Intake,
     /// Items for dispatch, passed on at the end of a round.
     items: VecDeque<Item>,
     ended_lives: EndedLives,
@@ -190,9 +185,7 @@ impl Driver {
             dispatch,
             links: Links::new(seeds, secure, port, name_watcher.clone()),
             answers: Answers::default(),
-            queue: Commands::default(),
-            taken: Vec::new(),
-            unsynced: None,
+            intake: Intake::default(),
             items: VecDeque::new(),
             ended_lives: EndedLives::default(),
             routing: Routing::default(),
@@ -354,7 +347,7 @@ impl Driver {
         }
         let Some(stopping) = &mut self.stopping else { return };
         let overdue = now >= stopping.deadline;
-        let written = self.unsynced.is_none() && self.core.log.as_ref().is_none_or(|log| log.is_idle());
+        let written = !self.intake.is_waiting() && self.core.log.as_ref().is_none_or(|log| log.is_idle());
         let all_sent = stopping.drained && written && self.core.outbox().is_empty() && self.calls.is_empty();
         let all_acknowledged = all_sent && self.engine.is_flushed();
         if !overdue && !all_acknowledged {

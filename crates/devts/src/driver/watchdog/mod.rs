@@ -31,7 +31,7 @@ impl Driver {
     pub(super) fn watch_health(&mut self, now: Instant) {
         self.watchdog.timings.check(&self.core, now);
         if self.watchdog.timings.write_lag() >= HARMLESS_LAG || self.core.is_disk_full() {
-            self.pass_on_durable_events(now);
+            self.intake.pass_on_durable_events(&self.core, &mut self.engine, now, self.joined);
         }
         // The hooks of a start and of a stop may take long, and the node serves nothing then.
         if self.core.joining.has_joined.load(Relaxed) && self.stopping.is_none() {
