@@ -760,7 +760,7 @@ TESTED = [
      "a cursor from before a restore is taken for a position in the new store",
      "-p devts-nodes --test it subscribers_lag_after_a_restore"),
     # ---- fair shares
-    ("senders-take-no-turns", f"{DEVTS}/dispatch/backlog/mod.rs",
+    ("senders-take-no-turns", f"{DEVTS}/dispatch/scheduler/backlog/mod.rs",
      "None if now < self.splits_at =>", "None if now < self.splits_at + Duration::from_secs(3600) =>",
      "the requests of a quiet peer wait behind an import",
      "-p devts-store --test it import_by_requests_spares_other_instances"),

@@ -9,7 +9,7 @@ use crate::api::state_hooks::DecodeFn;
 use crate::api::state_versions::Readable;
 use crate::data::log::TurnKind;
 use crate::error::{Error, Result};
-use crate::node_core::turn::{TurnMarker, guard, text, timed};
+use crate::node_core::turn::{TurnMarker, guard, text};
 use crate::queues::mailbox::Item;
 use crate::sync::on_disk;
 use bytes::Bytes;
@@ -43,7 +43,7 @@ impl Dispatch {
             return Box::pin(self.apply_in_steps(merging, decode, state)).await;
         }
         let mark = TurnMarker::new(&self.core);
-        timed(&self.core, &mut self.now, NAME, || guard(mark, || self.node.apply_at_once(merging, &state)))
+        self.scheduler.timed(&self.core, NAME, || guard(mark, || self.node.apply_at_once(merging, &state)))
     }
 
     async fn apply_in_steps(&mut self, merging: bool, decode: DecodeFn, state: Bytes) -> Outcome {
@@ -58,10 +58,10 @@ impl Dispatch {
         let core = self.core.clone();
         let reads = (self.joined && !merging).then(|| core.between_steps.open());
         while self.ended.is_none() {
-            self.now = core.runtime.now();
-            core.awaited.note_replay(self.now);
+            self.scheduler.read_clock(&core);
+            core.awaited.note_replay(self.scheduler.now());
             let step = || self.node.apply_step(merging, rest);
-            let result = timed(&core, &mut self.now, NAME, || guard(TurnMarker::new(&core), step))?;
+            let result = self.scheduler.timed(&core, NAME, || guard(TurnMarker::new(&core), step))?;
             if self.joined {
                 self.node.after_turn(true);
                 reads.iter().for_each(|reads| reads.run());
@@ -70,10 +70,10 @@ impl Dispatch {
                 Ok(Some(rest)) => rest,
                 done => return Ok(done.map(drop)),
             };
-            self.yield_now().await;
+            self.scheduler.yield_now(&self.core).await;
             if self.joined && merging {
                 if self.core.mailbox.has_others() {
-                    self.core.mailbox.swap(&mut self.arrived, self.backlog.bytes()).await;
+                    self.scheduler.fetch(&self.core.mailbox).await;
                 }
                 self.run_queued_closures().await;
             }
@@ -86,7 +86,7 @@ impl Dispatch {
         let mut future = pin!(future);
         while self.joined && merging && self.ended.is_none() {
             self.run_queued_closures().await;
-            let arrival = pin!(self.core.mailbox.swap(&mut self.arrived, self.backlog.bytes()));
+            let arrival = pin!(self.scheduler.fetch(&self.core.mailbox));
             if let Either::Left((output, _)) = select(future.as_mut(), arrival).await {
                 return output;
             }
@@ -95,10 +95,9 @@ impl Dispatch {
     }
 
     async fn run_queued_closures(&mut self) {
-        self.now = self.core.runtime.now();
-        self.backlog.append(&mut self.arrived, self.now);
+        self.scheduler.admit(&self.core, false);
         while self.ended.is_none()
-            && let Some(item) = self.backlog.pop_closure()
+            && let Some(item) = self.scheduler.next_closure()
         {
             self.core.log.iter().for_each(|log| log.hold(TurnKind::Other));
             self.run_closure(item).await;
@@ -107,14 +106,13 @@ impl Dispatch {
                 log.wait_for_capacity().await;
             }
             self.node.after_turn(self.ended.is_none());
-            self.handled += 1;
-            if self.handled >= super::YIELD_EVERY {
-                self.yield_now().await;
+            if self.scheduler.has_handled_enough() {
+                self.scheduler.yield_now(&self.core).await;
             }
         }
     }
 
-    /// Runs an item that [`ItemBacklog::pop_closure`](super::backlog::ItemBacklog::pop_closure) has returned.
+    /// Runs an item that [`next_closure`](super::scheduler::TurnScheduler::next_closure) has returned.
     async fn run_closure(&mut self, item: Item) {
         match item {
             Item::Job(job) => self.job(job).await,

@@ -47,8 +47,8 @@ impl Dispatch {
     }
 
     fn hold_query(&mut self, origin: Life, query: AppliedQuery, replier: Replier) {
-        if self.held_queries.flush_at <= self.now && self.held_queries.by_origin.is_empty() {
-            self.held_queries.flush_at = self.now + MAX_HOLD;
+        if self.held_queries.flush_at <= self.scheduler.now() && self.held_queries.by_origin.is_empty() {
+            self.held_queries.flush_at = self.scheduler.now() + MAX_HOLD;
             self.push_after(MAX_HOLD, Item::CheckStateRequests); // only wakes dispatch
         }
         let queries = self.held_queries.by_origin.entry(origin).or_default();
@@ -66,7 +66,7 @@ impl Dispatch {
 
     #[inline(never)]
     fn answer_held_queries(&mut self) {
-        let must_flush = self.now >= self.held_queries.flush_at;
+        let must_flush = self.scheduler.now() >= self.held_queries.flush_at;
         let mut by_origin = std::mem::take(&mut self.held_queries.by_origin);
         by_origin.retain(|origin, queries| {
             let position = self.event_set.last(*origin);

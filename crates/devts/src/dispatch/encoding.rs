@@ -4,7 +4,7 @@ use super::Dispatch;
 use crate::api::state_hooks::{Encoded, Snapshot};
 use crate::error::Result;
 use crate::node_core::Core;
-use crate::node_core::turn::{TurnMarker, guard, text, timed};
+use crate::node_core::turn::{TurnMarker, guard, text};
 use crate::sync::on_disk;
 use bytes::Bytes;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -46,7 +46,7 @@ impl Dispatch {
     ) -> std::result::Result<T, String> {
         let mark = TurnMarker::new(&self.core);
         let hook = || finish(self.node.snapshot()?);
-        let result = timed(&self.core, &mut self.now, "snapshot", || guard(mark, hook));
+        let result = self.scheduler.timed(&self.core, "snapshot", || guard(mark, hook));
         self.finish_turn(result).ok_or("`snapshot` panicked")?.map_err(|error| error.line())
     }
 }

@@ -24,7 +24,7 @@ impl Dispatch {
         conflicts.retain(|conflict| !self.core.origins.is_ignored_namesake(conflict.origin));
         for conflict in conflicts {
             self.core.log_line(Level::Warn, "devts::node", &conflict);
-            self.backlog.push_front(Item::Peer(PeerEvent::Incompatible(conflict)));
+            self.scheduler.requeue(Item::Peer(PeerEvent::Incompatible(conflict)));
         }
     }
 

@@ -26,11 +26,11 @@ impl Dispatch {
         let concerns_events = item.concerns_events();
         // Return the credit early, so that emitters are not blocked while we wait for a snapshot.
         if let Some((via, len)) = self.core.mailbox.prepay(&mut item, self.core.config.held()) {
-            self.consumed(via, len, 0);
+            self.scheduler.consumed(&self.core, via, len, 0);
         }
         // Membership changes before the join are dropped, because the first view already reflects them.
         if self.life.is_some() || !is_peer_event {
-            self.held.push_back(item);
+            self.scheduler.hold(item);
         }
         if is_peer_event {
             self.offer_state_if_needed();
@@ -38,19 +38,6 @@ impl Dispatch {
         } else if concerns_events {
             self.end_catch_up().await; // no later event of its origin may overtake this item
         }
-    }
-
-    /// Moves the held closures and self-addressed messages to the front of the backlog.
-    pub(super) fn release_own_items(&mut self) {
-        let held = std::mem::take(&mut self.held).into_iter();
-        let (mut own, others) = held.partition(Item::is_own);
-        self.held = others;
-        self.backlog.put_back(&mut own);
-    }
-
-    /// Moves all held items to the front of the backlog.
-    pub(super) fn release(&mut self) {
-        self.backlog.put_back(&mut self.held);
     }
 }
 

@@ -6,7 +6,6 @@
 
 pub(crate) mod any_node;
 mod applying;
-mod backlog;
 mod backup;
 mod built_in;
 mod confirmations;
@@ -16,6 +15,7 @@ mod holding;
 mod ignored;
 mod replay;
 mod run;
+mod scheduler;
 mod stop;
 mod store;
 mod table;
@@ -32,22 +32,21 @@ use crate::data::Recovered;
 use crate::event_set::{EventSet, Gap};
 use crate::members::member::PeerEvent;
 use crate::node_core::join_error::JoinError;
-use crate::node_core::turn::{Guarded, TurnMarker, yield_now};
+use crate::node_core::turn::TurnMarker;
 use crate::node_core::{Cause, Core};
-use crate::queues::command::{Command, Consumed};
+use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::HandledOwn;
 use crate::sync::waiters::Woken;
 use crate::unread::Unread;
 use any_node::AnyNode;
-use backlog::ItemBacklog;
 use confirmations::HeldQueries;
+use devts_proto::Life;
 use devts_proto::sorted::SortedSet;
-use devts_proto::{Life, NodeId};
 use holding::waits_for_state;
 use log::Level;
+use scheduler::TurnScheduler;
 use std::any::Any;
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use stop::DrainLimit;
@@ -57,18 +56,6 @@ use traces::TraceContexts;
 use transfer::{StateRequest, StateTransfer};
 use unread::UnreadCheck;
 use unreadable::Unreadable;
-
-/// Dispatch yields after this long. It may share a thread with the driver, which has to send heartbeats.
-const YIELD_AFTER: Duration = Duration::from_millis(1);
-/// Dispatch also yields after handling this many items and calls. The driver can then send the responses in
-/// one write, and the callers process them while the next handlers run.
-const YIELD_EVERY: usize = 16;
-/// Flow control credit is returned to senders in batches of this many bytes. Any value up to a quarter of the
-/// smallest receive window would work.
-const CREDIT_BATCH: usize = 64 * 1024;
-/// After a handler has run for this long, flow control credit is returned immediately instead of being
-/// batched, so that the engine sees that the node is making progress.
-const SLOW_TURN: Duration = Duration::from_millis(100);
 
 /// The state of the dispatch task.
 pub(crate) struct Dispatch {
@@ -88,23 +75,10 @@ pub(crate) struct Dispatch {
     unread_check: UnreadCheck,
     /// The origins that are not ignored, but whose last events were skipped and are missing from the journal.
     unrecorded: SortedSet<Life>,
-    backlog: ItemBacklog,
-    /// The runtime's clock, cached after the last turn or mailbox poll.
-    now: Duration,
-    /// The time at which dispatch last yielded.
-    last_yield: Duration,
-    /// The number of items and calls handled since the last yield. A node that keeps messaging itself never
-    /// finds its mailbox empty, so it has to yield explicitly.
-    handled: usize,
-    /// The items that were just taken from the mailbox.
-    arrived: VecDeque<Item>,
-    /// Items that are held back until the node has joined, or has finished waiting for a snapshot.
-    held: VecDeque<Item>,
+    scheduler: TurnScheduler,
     transfer: StateTransfer,
     held_queries: HeldQueries,
     backups: backup::Backups,
-    /// The number of bytes that have been handled, but not yet returned to their senders as credit.
-    consumed: Consumed,
     /// Set when dispatch must exit.
     ended: Option<Cause>,
     /// Whether the first `Item::Stop` has arrived.
@@ -148,16 +122,10 @@ impl Dispatch {
             unread: Unread::default(),
             unread_check: UnreadCheck::default(),
             unrecorded: SortedSet::new(),
-            backlog: ItemBacklog::default(),
-            now: core.runtime.now(),
-            last_yield: core.runtime.now(),
-            handled: 0,
-            arrived: VecDeque::new(),
-            held: VecDeque::new(),
+            scheduler: TurnScheduler::new(&core),
             transfer: StateTransfer::new(core.clone()),
             held_queries: HeldQueries::default(),
             backups: backup::Backups::default(),
-            consumed: Consumed::default(),
             ended: None,
             stopping: false,
             drain_limit: DrainLimit::default(),
@@ -177,17 +145,11 @@ impl Dispatch {
             self.replay_journal(stored).await;
         }
         while self.ended.is_none() {
-            if self.must_check_mailbox() {
-                let left = self.backlog.bytes();
-                let waited = self.core.mailbox.swap(&mut self.arrived, left).await;
-                self.now = self.core.runtime.now();
-                if waited {
-                    (self.handled, self.last_yield) = (0, self.now);
-                }
-                self.backlog.append(&mut self.arrived, self.now);
+            if self.scheduler.must_check(&self.core.mailbox) {
+                let waited = self.scheduler.fetch(&self.core.mailbox).await;
+                self.scheduler.admit(&self.core, waited);
             }
-            let Some(item) = self.backlog.pop(self.now, &self.core.interests) else { continue };
-            self.handled += 1;
+            let Some(item) = self.scheduler.next_item(&self.core.interests) else { continue };
             self.begin_item(&item);
             self.take(item).await;
             self.end_item().await;
@@ -195,41 +157,24 @@ impl Dispatch {
             if self.joined {
                 // Other tasks may read the state only while a closure that reads it could run too, unless the
                 // state is so large that they would wait for seconds.
-                let is_readable =
-                    (self.held.is_empty() && !self.transfer.awaits_snapshot()) || self.hooks.applies_in_steps;
+                let is_readable = (!self.scheduler.holds_items() && !self.transfer.awaits_snapshot())
+                    || self.hooks.applies_in_steps;
                 self.node.after_turn(is_readable && self.ended.is_none());
             }
-            if self.backlog.is_empty() && self.consumed.sum > 0 {
-                self.return_credit();
-            }
+            self.scheduler.return_credit_if_idle(&self.core);
             if self.ended.is_some() {
                 break;
             }
             self.answer_state_requests();
             self.answer_applied_queries();
-            if self.handled >= YIELD_EVERY || self.now >= self.last_yield + YIELD_AFTER {
-                self.yield_now().await;
+            if self.scheduler.has_handled_enough() || self.scheduler.is_out_of_time() {
+                self.scheduler.yield_now(&self.core).await;
             }
         }
         if let Some(cause) = self.ended.take() {
             self.core.stop(cause.clone());
             self.core.set_stop_error(cause);
         }
-    }
-
-    /// Returns whether the next turn may belong to an item that is still in the mailbox.
-    fn must_check_mailbox(&self) -> bool {
-        let mailbox = &self.core.mailbox;
-        self.backlog.is_empty()
-            || mailbox.has_others()
-            || (self.backlog.wants_events() && mailbox.has_items())
-    }
-
-    /// Yields to other tasks.
-    async fn yield_now(&mut self) {
-        yield_now(&self.core, self.now >= self.last_yield + YIELD_AFTER).await;
-        self.now = self.core.runtime.now();
-        (self.handled, self.last_yield) = (0, self.now);
     }
 
     async fn take(&mut self, item: Item) {
@@ -258,7 +203,7 @@ impl Dispatch {
             Item::Calls { from, ty, first, more } => self.calls((from, ty), first, more).await,
             Item::Open { from, ty, body, endpoint, cost } => {
                 self.open(Some(from), ty, body, endpoint).await;
-                self.consumed(from.node, 0, cost);
+                self.scheduler.consumed(&self.core, from.node, 0, cost);
             }
             Item::OwnOpen { ty, body, endpoint } => self.own_open(ty, body, endpoint).await,
             Item::OwnCall { ty, body, request } => self.own_call(ty, body, request).await,
@@ -316,22 +261,6 @@ impl Dispatch {
         });
     }
 
-    // ---- Credit ----
-
-    fn consumed(&mut self, via: NodeId, events: usize, calls: usize) {
-        self.consumed.add(via, events, calls);
-        if self.consumed.sum >= CREDIT_BATCH || self.now >= self.last_yield + SLOW_TURN {
-            self.return_credit();
-        }
-    }
-
-    fn return_credit(&mut self) {
-        let wakes = self.core.outbox().return_credit(&mut self.consumed);
-        if wakes {
-            self.core.driver.wake();
-        }
-    }
-
     fn release_own(&mut self, own: HandledOwn) {
         let woken: Woken = self.core.outbox().release_own(own);
         woken.wake();
@@ -354,7 +283,7 @@ impl Dispatch {
         self.core.turn_counter.set(Some(name.into()));
         let mark = TurnMarker::new(&self.core);
         let future = turn(&mut *self.node);
-        let result = Guarded::new(&self.core, &mut self.now, (name, mark), future).await;
+        let result = self.scheduler.guarded(&self.core, (name, mark), future).await;
         self.finish_turn(result)
     }
 
@@ -407,7 +336,7 @@ impl Dispatch {
                 self.note_age_of_state();
                 self.core.command(Command::SetReady);
                 self.core.joined(Ok(()));
-                self.release();
+                self.scheduler.release_all();
             }
             Some(Err(error)) => {
                 self.core.joined(Err(JoinError::of_hook(error)));

@@ -1,7 +1,8 @@
 //! Rebuilds the state at startup by restoring the last stored state and replaying the journal.
 
+use super::Dispatch;
+use super::scheduler::YIELD_EVERY;
 use super::unreadable::Unreadable;
-use super::{Dispatch, YIELD_EVERY};
 use crate::data::Recovered;
 use crate::data::record::{Run, StoredState, TypeTables};
 use crate::error::Error;
@@ -72,7 +73,7 @@ impl Dispatch {
     /// Yields to other tasks, and reports progress so that the join does not time out.
     pub(super) async fn yield_during_replay(&mut self) {
         self.core.awaited.note_replay(self.core.runtime.now());
-        self.yield_now().await;
+        self.scheduler.yield_now(&self.core).await;
     }
 
     async fn restore_state(&mut self, mut stored: StoredState, events: Gaps) -> Result<(), Error> {

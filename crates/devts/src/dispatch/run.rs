@@ -1,7 +1,7 @@
 //! Runs the handlers of events and calls. Consecutive events of the same type are handled by a single future
 //! (one *turn*), which avoids boxing a future for every event.
 
-use super::{Dispatch, YIELD_AFTER};
+use super::Dispatch;
 use crate::api::channel::End;
 use crate::api::event_reader::EventReader;
 use crate::api::reply::Replier;
@@ -12,7 +12,7 @@ use crate::event_set::EventSet;
 use crate::message::definitions::namespace;
 use crate::message::rejected::Rejected;
 use crate::node_core::overload::DueRequest;
-use crate::node_core::turn::{Guarded, TurnMarker};
+use crate::node_core::turn::TurnMarker;
 use crate::queues::endpoint::Endpoint;
 use crate::queues::mailbox::{Item, PeerCall, RequestToSelf};
 use crate::queues::outbox::HandledOwn;
@@ -42,10 +42,10 @@ impl Dispatch {
         if let Some((first, events)) = left {
             len -= events.len();
             let count = (end - first) as u32;
-            self.backlog.push_front(Item::Events { origin, first, count, events, via });
+            self.scheduler.requeue(Item::Events { origin, first, count, events, via });
         }
         match via {
-            Some(via) => self.consumed(via, len, 0),
+            Some(via) => self.scheduler.consumed(&self.core, via, len, 0),
             None => self.core.mailbox.prepaid_handled(len),
         }
     }
@@ -115,7 +115,7 @@ impl Dispatch {
         let next = first.max(known + 1) + u64::from(handled);
         self.release_own(HandledOwn::Events { bytes: end, last: last.min(next - 1) });
         if end < events.len() {
-            self.backlog.push_front(Item::OwnEvents { first: next, last, events: events[end..].to_vec() });
+            self.scheduler.requeue(Item::OwnEvents { first: next, last, events: events[end..].to_vec() });
         }
     }
 
@@ -128,7 +128,7 @@ impl Dispatch {
         mut at: usize,
     ) -> (usize, u32) {
         let mut passed = 0;
-        let until = self.last_yield + YIELD_AFTER;
+        let until = self.scheduler.slice_end();
         while let Some((_, ty)) = bytes.get(at..).and_then(event_at) {
             let from = self.life_of(origin);
             *self.node.turn() = Turn { until, ..Turn::new(from) };
@@ -152,12 +152,12 @@ impl Dispatch {
         let cost = |calls: &VecDeque<PeerCall>| calls.iter().map(|call| call.cost).sum::<usize>();
         let count = more.len();
         let sum = first.cost + cost(&more);
-        let until = self.last_yield + YIELD_AFTER;
+        let until = self.scheduler.slice_end();
         let target = self.targets.get(Some(from), ty);
         let (codec, unfollowed, may_refuse) = target.map_or((Codec::Postcard, 0, false), |target| {
             (target.codec, target.unfollowed, target.may_refuse)
         });
-        let urgent = self.backlog.urgent_request();
+        let urgent = self.scheduler.urgent_request();
         let turn = self.node.turn();
         *turn = Turn {
             until,
@@ -165,7 +165,7 @@ impl Dispatch {
             unfollowed,
             may_refuse,
             urgent,
-            began: self.now,
+            began: self.scheduler.now(),
             calls: more,
             ..Turn::new(from)
         };
@@ -173,10 +173,10 @@ impl Dispatch {
             self.run_turn(Some(from), ty).await;
         }
         let mut left = std::mem::take(&mut self.node.turn().calls);
-        self.handled += count - left.len();
-        self.consumed(from.node, 0, sum - cost(&left));
+        self.scheduler.count_calls(count - left.len());
+        self.scheduler.consumed(&self.core, from.node, 0, sum - cost(&left));
         if let Some(first) = left.pop_front() {
-            self.backlog.push_front(Item::Calls { from, ty, first, more: left });
+            self.scheduler.requeue(Item::Calls { from, ty, first, more: left });
         }
     }
 
@@ -203,8 +203,8 @@ impl Dispatch {
         let target = self.targets.get(None, ty);
         let (codec, may_refuse) =
             target.map_or((Codec::Postcard, false), |target| (target.codec, target.may_refuse));
-        let now = Instant::from_origin(self.now);
-        let urgent = self.backlog.urgent_request();
+        let now = Instant::from_origin(self.scheduler.now());
+        let urgent = self.scheduler.urgent_request();
         let is_refused = request.as_ref().is_some_and(|&RequestToSelf { id, times, .. }| {
             self.core.must_refuse(DueRequest { from: None, id, times, may_refuse, urgent }, now)
         });
@@ -243,7 +243,7 @@ impl Dispatch {
         let mark = TurnMarker::new(&self.core);
         self.core.turn_counter.set(Some(name.clone()));
         let future = self.turn_scope(origin, &name, is_background).instrument(self.node.handle(index));
-        let result = Guarded::new(&self.core, &mut self.now, (&name, mark), future).await;
+        let result = self.scheduler.guarded(&self.core, (&name, mark), future).await;
         self.core.turn_counter.set(None);
         let turn = self.node.turn();
         if turn.undecodable.is_some() || turn.reader.has_dropped_fields() {

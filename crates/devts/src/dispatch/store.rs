@@ -123,7 +123,7 @@ impl Dispatch {
     fn compare(&mut self) {
         let is_small = (1..=SMALL_STATE).contains(&self.persistence.len);
         let is_stored = self.joined && self.core.log.is_some() && !self.core.event_sourced.load(Relaxed);
-        if is_stored && is_small && self.now >= self.persistence.next {
+        if is_stored && is_small && self.scheduler.now() >= self.persistence.next {
             self.take_state(false);
         }
     }
@@ -143,7 +143,7 @@ impl Dispatch {
             self.checkpoint();
         }
         log.wait_for_capacity().await;
-        self.now = self.core.runtime.now();
+        self.scheduler.read_clock(&self.core);
     }
 
     /// Schedules a check for changes that replay cannot reproduce.
@@ -169,7 +169,7 @@ impl Dispatch {
         }
         let persistence = &self.persistence;
         if !persistence.may_change
-            && (persistence.unpersisted == Unpersisted::Nothing || self.now < persistence.due())
+            && (persistence.unpersisted == Unpersisted::Nothing || self.scheduler.now() < persistence.due())
         {
             return;
         }
@@ -180,10 +180,10 @@ impl Dispatch {
         let due = self.persistence.due();
         match self.persistence.unpersisted {
             Unpersisted::Nothing => {}
-            _ if self.now >= due => self.store(state, false),
-            _ if self.now >= self.persistence.deferred => {
+            _ if self.scheduler.now() >= due => self.store(state, false),
+            _ if self.scheduler.now() >= self.persistence.deferred => {
                 self.persistence.deferred = due;
-                self.push_after(due - self.now, Item::Store);
+                self.push_after(due - self.scheduler.now(), Item::Store);
             }
             _ => {}
         }
@@ -224,7 +224,8 @@ impl Dispatch {
         };
         // The size and the checksum are unknown, and the checkpoint contains all changes so far.
         let planned = self.persistence.planned;
-        self.persistence = Persistence { stored: Some(self.now), planned, ..Persistence::default() };
+        self.persistence =
+            Persistence { stored: Some(self.scheduler.now()), planned, ..Persistence::default() };
         let cut = log.await_state();
         let core = self.core.clone();
         self.core.tasks.spawn(async move {
@@ -250,7 +251,8 @@ impl Dispatch {
     fn store(&mut self, state: StoredState, is_checkpoint: bool) {
         let Some(log) = self.core.log.clone() else { return };
         self.persistence.checksum = if state.bytes.len() > SMALL_STATE { 0 } else { checksum(&state) };
-        (self.persistence.stored, self.persistence.unpersisted) = (Some(self.now), Unpersisted::Nothing);
+        self.persistence.stored = Some(self.scheduler.now());
+        self.persistence.unpersisted = Unpersisted::Nothing;
         log.store(state, is_checkpoint);
     }
 
@@ -264,10 +266,10 @@ impl Dispatch {
             return None;
         }
         let event_set = self.applied_events(is_checkpoint);
-        let began = self.now;
+        let began = self.scheduler.now();
         let encoded = self.take_snapshot(Snapshot::encode);
-        self.persistence.encoding_time = self.now.saturating_sub(began);
-        self.persistence.next = self.now + self.persistence.encoding_time * SHARE;
+        self.persistence.encoding_time = self.scheduler.now().saturating_sub(began);
+        self.persistence.next = self.scheduler.now() + self.persistence.encoding_time * SHARE;
         let (state, schema) = encoded.inspect_err(|why| self.report_failure(why, is_checkpoint)).ok()?;
         self.persistence.len = state.len();
         self.persistence.compare(&state);
@@ -315,13 +317,12 @@ impl Dispatch {
         let mut records = Records::default();
         self.event_set.forgotten.in_order().for_each(|(origin, last)| records.forgotten(origin, last));
         let Some(life) = self.life else { return records };
-        let mut add = |item: &Item| {
+        let add = |item: &Item| {
             if let Item::OwnEvents { first, last, events } = item {
                 records.events(life, *first, (last - first + 1) as u32, events);
             }
         };
-        self.held.iter().chain(self.backlog.iter()).for_each(&mut add);
-        self.core.mailbox.each(add);
+        self.scheduler.each_waiting(&self.core.mailbox, add);
         records
     }
 }

@@ -38,7 +38,7 @@ impl Dispatch {
         let emitter = self.life.filter(|_| self.event_set.listed.iter().any(is_ahead));
         let missed = self.count_missed(&target);
         self.transfer.catch_up = Some(CatchUp { target, emitter, missed });
-        self.release(); // items that arrived earlier must precede the missed events
+        self.scheduler.release_all(); // items that arrived earlier must precede the missed events
         self.core.command(Command::Exchange);
     }
 
@@ -55,7 +55,7 @@ impl Dispatch {
         match item {
             _ if self.transfer.catch_up.is_none() => is_event_stream && self.transfer.is_exchanging,
             Item::Events { origin, events, .. } => {
-                self.core.awaited.note_replay(self.now); // extends the timeout of the join
+                self.core.awaited.note_replay(self.scheduler.now()); // extends the timeout of the join
                 self.core.origins.is_ignored(*origin) || self.admit_missed_events(*origin, events)
             }
             Item::Gap { origin, last, .. } => {

@@ -59,7 +59,8 @@ pub(super) struct Donation {
 impl Dispatch {
     pub(in crate::dispatch) async fn on_snapshot_request(&mut self, request: StateRequest) {
         self.stop_waiting_for(request.from).await;
-        self.push_after(request.deadline.since(Instant::from_origin(self.now)), Item::CheckStateRequests);
+        let left = request.deadline.since(Instant::from_origin(self.scheduler.now()));
+        self.push_after(left, Item::CheckStateRequests);
         self.transfer.incoming.push(request);
         self.answer_state_requests();
     }
@@ -82,7 +83,7 @@ impl Dispatch {
 
     /// Responds to a request, or returns it if it has to keep waiting.
     fn answer(&mut self, request: StateRequest) -> Option<StateRequest> {
-        if Instant::from_origin(self.now) >= request.deadline {
+        if Instant::from_origin(self.scheduler.now()) >= request.deadline {
             return None;
         }
         let refusal = if !self.hooks.snapshot {
@@ -153,7 +154,7 @@ impl Dispatch {
             *known = own_position.max(*known);
         }
         let gaps = self.event_set.gaps.clone();
-        let taken_at = Instant::from_origin(self.now);
+        let taken_at = Instant::from_origin(self.scheduler.now());
         self.transfer.donation =
             Some(Donation { taken_at, vector, gaps: gaps.clone(), recipients: Vec::new() });
         self.add_recipient(request);

@@ -96,13 +96,13 @@ impl Dispatch {
         let Some(&donor) = donors.first().filter(|_| self.hooks.restore) else { return false };
         let is_busy = !self.joined || self.stopping || self.transfer.awaits_snapshot();
         let generations = &mut self.transfer.generations;
-        if is_busy || self.now < generations.retry_at {
+        if is_busy || self.scheduler.now() < generations.retry_at {
             return true;
         }
         let generation = generations.of_peers[&donor];
         if std::mem::take(&mut generations.has_searched) {
             let delay = generations.delays.next_delay();
-            generations.retry_at = self.now + delay;
+            generations.retry_at = self.scheduler.now() + delay;
             self.push_after(delay, Item::Generation { of: donor, generation });
             let text = "cannot get the backup that other replicas have restored: this node keeps its previous \
                         state, and retries. If this lasts, the node has events that the backup is missing. \

@@ -8,13 +8,12 @@ use crate::dispatch::Dispatch;
 use crate::event_set::{EventSet, Gap, Gaps};
 use crate::queues::mailbox::Item;
 use devts_proto::NodeId;
-use std::collections::VecDeque;
 
 impl Dispatch {
     /// Returns the queued events that the state does not contain yet.
     fn queued_events(&self) -> Gaps {
         let mut queued = Gaps::default();
-        let mut add = |item: &Item| {
+        let add = |item: &Item| {
             let (origin, first, last) = match (item, self.life) {
                 (Item::Events { origin, first, count, .. }, _) => {
                     (*origin, *first, first + u64::from(*count) - 1)
@@ -24,8 +23,7 @@ impl Dispatch {
             };
             queued.extend(Gap::between(origin, self.event_set.last(origin).max(first - 1), last));
         };
-        self.held.iter().chain(self.backlog.iter()).for_each(&mut add);
-        self.core.mailbox.each(add);
+        self.scheduler.each_waiting(&self.core.mailbox, add);
         queued
     }
 
@@ -68,12 +66,7 @@ impl Dispatch {
     /// held items of `emitter`. Events of different emitters are not ordered, so the events of `emitter` may
     /// overtake it.
     fn requeue_gap_behind(&mut self, Gap { origin, first, last }: Gap, emitter: NodeId) {
-        let is_of_emitter = |item: &Item| item.life().is_some_and(|life| life.node == emitter);
-        let (mut reordered, others): (VecDeque<Item>, VecDeque<Item>) =
-            std::mem::take(&mut self.held).into_iter().partition(is_of_emitter);
-        reordered.push_back(Item::Gap { origin, first, last, may_search: true });
-        reordered.extend(others);
-        self.held = reordered;
+        self.scheduler.hold_behind(emitter, Item::Gap { origin, first, last, may_search: true });
         self.abandon_transfer();
     }
 }

@@ -72,7 +72,7 @@ impl Dispatch {
         }
         if donors.is_empty() && self.core.log.is_some() && expected > 1 && !is_alone {
             self.transfer.is_exchanging = true;
-            self.release(); // items that arrived earlier must precede the exchanged events
+            self.scheduler.release_all(); // items that arrived earlier must precede the exchanged events
             return self.core.command(Command::Exchange);
         }
         self.complete(donors).await;
@@ -214,7 +214,7 @@ impl Dispatch {
                 // Closures run during a merge and may wait for other tasks that emit, so allow emitting
                 // again.
                 self.core.set_gate(Gate::Restoring, false);
-                self.release_own_items();
+                self.scheduler.release_own_items();
                 search.tried.clear();
                 self.retry_later(&mut search);
             }
@@ -329,7 +329,7 @@ impl Dispatch {
             self.checkpoint();
         }
         self.core.set_gate(Gate::Restoring, false);
-        self.release();
+        self.scheduler.release_all();
         self.announce_rank();
     }
 
@@ -369,15 +369,15 @@ impl Dispatch {
                 if self.event_set.last(gap.origin) < gap.last {
                     self.report_gap(gap).await;
                 }
-                self.release();
+                self.scheduler.release_all();
             }
             Purpose::Generation if restored => {
                 let text = "got the state that another replica has restored from a backup";
                 self.core.log_line(Level::Info, "devts::node", text);
                 self.report_state_gaps(self.event_set.gaps.iter().collect()).await;
-                self.release();
+                self.scheduler.release_all();
             }
-            Purpose::Generation | Purpose::Repair => self.release(),
+            Purpose::Generation | Purpose::Repair => self.scheduler.release_all(),
         }
         self.announce_rank();
         self.try_fill_gaps();

@@ -108,10 +108,10 @@ impl Dispatch {
             return;
         }
         let replicas = self.transfer.candidates.readable_donors(&self.core.views.view()).collect();
-        let Some(donor) = self.transfer.repairs.next_donor(replicas, self.hooks.merge, self.now) else {
+        let merging = self.hooks.merge;
+        let Some(donor) = self.transfer.repairs.next_donor(replicas, merging, self.scheduler.now()) else {
             return;
         };
-        let merging = self.hooks.merge;
         self.core.set_gate(Gate::Restoring, !merging);
         let mut search = Search {
             purpose: Purpose::Repair,

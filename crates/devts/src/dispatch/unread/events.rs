@@ -138,7 +138,7 @@ impl Dispatch {
             );
             self.core.log_problem(Level::Warn, "devts::node", "late", text);
         }
-        if self.now >= self.last_yield + crate::dispatch::YIELD_AFTER {
+        if self.scheduler.is_out_of_time() {
             self.yield_during_replay().await;
         }
         has_run

@@ -57,15 +57,15 @@ impl Dispatch {
         }
         self.unread_check.is_stale = true;
         if self.unread_check.hour_began.is_none() && !self.unread.is_empty() {
-            self.unread_check.hour_began = Some(self.now);
+            self.unread_check.hour_began = Some(self.scheduler.now());
             self.publish_unread();
             self.push_after(CHECK_INTERVAL, Item::CheckUnread);
         }
     }
 
     pub(super) fn check_unread(&mut self) {
-        if self.unread_check.hour_began.is_some_and(|began| self.now >= began + HOUR) {
-            self.unread_check.hour_began = Some(self.now);
+        if self.unread_check.hour_began.is_some_and(|began| self.scheduler.now() >= began + HOUR) {
+            self.unread_check.hour_began = Some(self.scheduler.now());
             self.count_idle_hour();
         }
         if self.unread_check.is_stale {
@@ -82,9 +82,10 @@ impl Dispatch {
     }
 
     fn warn_if_unrepairable(&mut self) {
+        let now = self.scheduler.now();
         if !self.is_unrepairable() {
             self.unread_check.warns_at = None;
-        } else if self.now >= *self.unread_check.warns_at.get_or_insert(self.now + UNREPAIRABLE_AFTER) {
+        } else if now >= *self.unread_check.warns_at.get_or_insert(now + UNREPAIRABLE_AFTER) {
             self.unread_check.warns_at = Some(Duration::MAX);
             let text = format!(
                 "an earlier release has dropped fields that it could not read, and no running replica has them. \

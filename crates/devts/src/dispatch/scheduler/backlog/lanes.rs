@@ -13,7 +13,7 @@
 //! An item waits only for older ones, so the oldest item can always run.
 
 use super::queue::{Arrival, Place, Predecessors, Queue};
-use crate::dispatch::SLOW_TURN;
+use crate::dispatch::scheduler::SLOW_TURN;
 use crate::queues::interests::Interests;
 use crate::queues::mailbox::Item;
 use devts_proto::sorted::SortedMap;

@@ -1,7 +1,7 @@
 //! Tests the order in which the backlog hands out its items.
 
 use super::{IN_ORDER, ItemBacklog};
-use crate::dispatch::SLOW_TURN;
+use crate::dispatch::scheduler::SLOW_TURN;
 use crate::queues::interests::Interests;
 use crate::queues::mailbox::{Item, PeerCall, RequestTimes};
 use bytes::Bytes;
