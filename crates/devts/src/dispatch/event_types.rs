@@ -10,9 +10,9 @@ use log::Level;
 impl Dispatch {
     /// Registers event types of a peer. If the peer had been forgotten as departed, it is tracked again.
     pub(super) fn learn_types(&mut self, origin: Life, first: u16, entries: Vec<TypeEntry>) {
-        self.event_set.position(origin);
+        self.event_set.track(origin);
         self.core.log.iter().for_each(|log| log.types(origin, first, &entries));
-        self.note_if_ignored(origin);
+        self.event_set.note_if_ignored(&self.core, origin);
         let conflicts = self.targets.learn((origin, first), entries);
         if self.is_replica(origin) {
             self.targets.note_replica(origin);

@@ -5,6 +5,7 @@
 //! for the driver, for credit or for a peer, so it cannot deadlock with them.
 
 pub(crate) mod any_node;
+mod applied;
 mod applying;
 mod backup;
 mod built_in;
@@ -12,7 +13,6 @@ mod confirmations;
 mod encoding;
 mod event_types;
 mod holding;
-mod ignored;
 mod replay;
 mod run;
 mod scheduler;
@@ -29,7 +29,7 @@ use crate::api::state_hooks::StateHooks;
 use crate::api::turn::{BoxTurn, Turn};
 use crate::config::OnPanic;
 use crate::data::Recovered;
-use crate::event_set::{EventSet, Gap};
+use crate::event_set::Gap;
 use crate::members::member::PeerEvent;
 use crate::node_core::join_error::JoinError;
 use crate::node_core::turn::TurnMarker;
@@ -40,9 +40,9 @@ use crate::queues::outbox::HandledOwn;
 use crate::sync::waiters::Woken;
 use crate::unread::Unread;
 use any_node::AnyNode;
+use applied::AppliedEvents;
 use confirmations::HeldQueries;
 use devts_proto::Life;
-use devts_proto::sorted::SortedSet;
 use holding::waits_for_state;
 use log::Level;
 use scheduler::TurnScheduler;
@@ -67,14 +67,11 @@ pub(crate) struct Dispatch {
     life: Option<Life>,
     /// Whether the `joined` hook has completed.
     joined: bool,
-    /// The events that have been applied to the node's state. Events that this node emitted itself are
-    /// normally tracked by the outbox, and appear here only if a restored snapshot contained them.
-    event_set: EventSet,
+    /// The events that have been applied to the node's state.
+    event_set: AppliedEvents,
     /// What the state is missing of those events, because another release has written it.
     unread: Unread,
     unread_check: UnreadCheck,
-    /// The origins that are not ignored, but whose last events were skipped and are missing from the journal.
-    unrecorded: SortedSet<Life>,
     scheduler: TurnScheduler,
     transfer: StateTransfer,
     held_queries: HeldQueries,
@@ -118,10 +115,9 @@ impl Dispatch {
             node,
             life: None,
             joined: false,
-            event_set: EventSet::default(),
+            event_set: AppliedEvents::default(),
             unread: Unread::default(),
             unread_check: UnreadCheck::default(),
-            unrecorded: SortedSet::new(),
             scheduler: TurnScheduler::new(&core),
             transfer: StateTransfer::new(core.clone()),
             held_queries: HeldQueries::default(),
@@ -198,7 +194,7 @@ impl Dispatch {
             Item::Gap { origin, first, last, may_search } => {
                 self.gap(Gap { origin, first, last }, may_search).await
             }
-            Item::Skipped { origin, skip } => self.take_skip(origin, skip.take()),
+            Item::Skipped { origin, skip } => self.event_set.take_skip(&self.core, origin, skip.take()),
             Item::Forgotten { origin } => self.forget_origin(origin),
             Item::Calls { from, ty, first, more } => self.calls((from, ty), first, more).await,
             Item::Open { from, ty, body, endpoint, cost } => {
@@ -240,13 +236,8 @@ impl Dispatch {
 
     /// Drops the bookkeeping of a departed origin that the cluster no longer tracks.
     fn forget_origin(&mut self, origin: Life) {
-        if let Some(last) = self.event_set.listed.get(&origin).copied() {
-            self.event_set.forget(origin, last);
-            self.core.log.iter().for_each(|log| log.record(|records| records.forgotten(origin, last)));
-        }
-        self.core.log.iter().for_each(|log| log.forget(origin));
+        self.event_set.forget(&self.core, origin);
         self.targets.forget(origin);
-        self.unrecorded.remove(&origin);
         self.core.outcomes.forget(origin);
         self.trace_contexts.retain(|(sender, _), _| *sender != Some(origin));
         self.transfer.forget(origin);

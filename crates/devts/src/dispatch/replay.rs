@@ -36,7 +36,7 @@ impl Dispatch {
             }
             self.replay_run(run).await?;
         }
-        self.event_set = stored.event_set;
+        self.event_set.replayed(stored.event_set);
         if !self.unread.is_empty() {
             // The next replay would no longer know which events the process before this one has handled.
             self.core.log.iter().for_each(|log| log.request_checkpoint());

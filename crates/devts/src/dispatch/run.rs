@@ -8,7 +8,6 @@ use crate::api::reply::Replier;
 use crate::api::turn::{Turn, Undecodable};
 use crate::config::OnPanic;
 use crate::data::record::skip;
-use crate::event_set::EventSet;
 use crate::message::definitions::namespace;
 use crate::message::rejected::Rejected;
 use crate::node_core::overload::DueRequest;
@@ -58,7 +57,7 @@ impl Dispatch {
         events: Bytes,
     ) -> Option<(u64, Bytes)> {
         let last = first + u64::from(count) - 1;
-        let known = self.event_set.position(origin);
+        let known = self.event_set.track(origin);
         if last <= known {
             return None;
         }
@@ -66,7 +65,7 @@ impl Dispatch {
         let start = skip(&events, new - first);
         if self.core.origins.is_ignored(origin) {
             self.forward_ignored(origin, &events, start);
-            self.skip_events(origin, last);
+            self.event_set.skip_events(&self.core, origin, last);
             return None;
         }
         self.core.outcomes.begin_batch(new);
@@ -76,30 +75,9 @@ impl Dispatch {
         if self.ended.is_some() {
             return None;
         }
+        self.event_set.record_handled(&self.core, (origin, new, handled), &events[start..end]);
         let next = new + u64::from(handled);
-        self.event_set.listed.insert(origin, next - 1);
-        self.core.monitor.handled(origin, new, next - 1);
-        self.core.log.iter().for_each(|log| log.handled((origin, new, handled), &events[start..end]));
-        self.close_hole_in_journal(origin);
         (next <= last).then(|| (next, events.slice(end..)))
-    }
-
-    /// Marks the events of `origin` up to sequence number `last` as processed, without running their
-    /// handlers. Returns the last sequence number that had been processed before.
-    pub(super) fn advance_to(&mut self, origin: Life, last: u64) -> u64 {
-        let known = self.event_set.advance(origin, last);
-        if self.reaches_subscribers(origin) {
-            self.core.subscribers.skip(last.saturating_sub(known));
-        }
-        known
-    }
-
-    /// Notifies subscribers of how many events they will never receive because `snapshot` already contains
-    /// them. Must be called before the snapshot is added to this node's event set.
-    pub(super) fn skip_contained(&self, snapshot: &EventSet) {
-        let others = snapshot.listed.iter().filter(|(origin, _)| self.reaches_subscribers(**origin));
-        let new = others.map(|(origin, last)| last.saturating_sub(self.event_set.last(*origin)));
-        self.core.subscribers.skip(new.sum());
     }
 
     /// Handles events that this node emitted to itself, skipping those that a restored snapshot already

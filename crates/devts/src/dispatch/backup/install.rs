@@ -7,13 +7,11 @@ use crate::api::state_type::Fields;
 use crate::dispatch::Dispatch;
 use crate::dispatch::encoding::encode_in_background;
 use crate::dispatch::unread::Incoming;
-use crate::event_set::{EventSet, Gaps, Generation};
 use crate::message::backup::{BackupResponse, Mode, Report, SavedState};
 use crate::node_core::joining::JoinState;
 use crate::node_core::turn::{TurnMarker, guard};
 use crate::sync::on_disk;
 use crate::unread::Unread;
-use devts_proto::Life;
 use log::Level;
 
 /// The length and the checksum of an encoded state.
@@ -109,8 +107,8 @@ impl Dispatch {
         let result = self.apply_incoming(merging, incoming).await;
         self.finish_turn(result).ok_or("its hook has panicked")?.map_err(|error| error.line())?;
 
-        self.add_saved_events(saved.events());
-        self.start_generation(mode == Mode::Keep);
+        self.event_set.add_saved_events(self.life, saved.events());
+        self.event_set.start_generation(&self.core, mode == Mode::Keep);
         self.core.log.iter().for_each(|log| log.applied_snapshot(len));
         self.read_kept().await;
         self.checkpoint();
@@ -119,34 +117,5 @@ impl Dispatch {
             if merging { "merged a backup into the state" } else { "replaced the state with a backup" };
         self.core.log_line(Level::Info, "devts::node", text);
         Ok(BackupResponse::Report(self.backup_report()))
-    }
-
-    /// Adds the events of a backup, because a replica that returns with an old disk resends them.
-    fn add_saved_events(&mut self, mut saved: EventSet) {
-        saved.listed.retain(|origin, _| Some(*origin) != self.life);
-        let is_untracked = |origin: &Life| !self.event_set.listed.contains_key(origin);
-        let untracked: Vec<Life> = saved.listed.keys().copied().filter(is_untracked).collect();
-        self.event_set.merge(saved);
-        untracked.into_iter().for_each(|origin| self.event_set.forget(origin, 0));
-    }
-
-    fn start_generation(&mut self, keeps_data: bool) {
-        let current = self.event_set.generation();
-        // The wall clock orders this restore after those that only an absent replica knows of.
-        let wall = u64::try_from(self.core.runtime.wall().as_micros()).unwrap_or(0);
-        // Even if that clock is behind, the number must exceed those of all known processes and restores.
-        let known = self
-            .event_set
-            .origins()
-            .map(|origin| origin.boot)
-            .chain([current.replaced, current.merged])
-            .max();
-        let number = wall.max(known.unwrap_or(0).saturating_add(1));
-        if keeps_data {
-            self.event_set.raise_generation(Generation { merged: number, ..current });
-        } else {
-            self.event_set.raise_generation(Generation { replaced: number, merged: 0 });
-            self.event_set.gaps = Gaps::default(); // their events are discarded like all others
-        }
     }
 }

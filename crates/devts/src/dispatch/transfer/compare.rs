@@ -29,6 +29,15 @@ impl Dispatch {
         local
     }
 
+    /// Returns the events of a set on which this node's state depends.
+    pub(in crate::dispatch) fn without_ignored(&self, mut events: EventSet) -> EventSet {
+        for origin in self.core.origins.ignored() {
+            events.listed.remove(&origin);
+            events.gaps.forget(origin);
+        }
+        events
+    }
+
     /// Returns the missed events that this node has not yet applied or skipped: those emitted before it
     /// joined (up to the join baseline), and those in the gap for which it is currently requesting snapshots.
     pub(super) fn missed_events(&self) -> impl Iterator<Item = Gap> {

@@ -22,14 +22,14 @@ impl Dispatch {
     /// Starts a search for a snapshot that contains the missing events. Reports the gap immediately if no
     /// donor or hook is available.
     pub(in crate::dispatch) async fn gap(&mut self, gap: Gap, may_search: bool) {
-        let known = self.event_set.position(gap.origin);
+        let known = self.event_set.track(gap.origin);
         if known >= gap.last {
             return;
         }
         if self.core.origins.is_ignored(gap.origin) {
             // Only subscribers have missed these events, and no snapshot can help them.
             self.core.subscribers.skip(gap.last - known);
-            return self.skip_events(gap.origin, gap.last);
+            return self.event_set.skip_events(&self.core, gap.origin, gap.last);
         }
         let donors = self.transfer.candidates.donors_after_gap(&self.core.views.view(), gap.origin);
         let restores = self.hooks.restore;
@@ -46,14 +46,6 @@ impl Dispatch {
         self.advance().await;
     }
 
-    /// Records a gap in the event set and in the journal.
-    pub(super) fn add_gap(&mut self, gap: Gap) {
-        self.event_set.gaps.add(gap);
-        if let Some(log) = &self.core.log {
-            log.record(|records| records.gap(gap.origin, gap.first, gap.last));
-        }
-    }
-
     /// Reports the gaps of a restored or merged snapshot. Gaps of departed origins that the cluster no longer
     /// tracks are skipped, because every restart would report them again.
     pub(super) async fn report_state_gaps(&mut self, mut gaps: Vec<Gap>) {
@@ -67,9 +59,9 @@ impl Dispatch {
     /// Gives up on the missing events: skips them, records the gap and runs the `gap` hook.
     pub(super) async fn report_gap(&mut self, mut gap: Gap) {
         // A snapshot that was merged in the meantime may cover the start of the gap.
-        let known = self.advance_to(gap.origin, gap.last);
+        let known = self.event_set.advance_to(&self.core, self.life, gap.origin, gap.last);
         gap.first = gap.first.max(known + 1);
-        self.add_gap(gap);
+        self.event_set.add_gap(&self.core, gap);
         self.core.monitor.gap(gap.origin, gap.first, gap.last);
         self.call_gap_hook(gap).await;
     }

@@ -8,7 +8,6 @@ use crate::diagnostics::stats::bytes;
 use crate::dispatch::Dispatch;
 use crate::error::Error;
 use crate::event_set::EventSet;
-use crate::queues::command::Command;
 use crate::unread::Unread;
 use bytes::Bytes;
 use devts_proto::claim::Vector;
@@ -104,7 +103,8 @@ impl Dispatch {
         match self.finish_turn(result) {
             _ if self.ended.is_some() && had_state => return,
             Some(Ok(())) if merging => {
-                self.merged(snapshot, forgotten).await;
+                let gaps = self.event_set.merged(&self.core, self.life, snapshot, forgotten);
+                self.report_state_gaps(gaps).await;
                 self.read_kept().await;
                 match in_background {
                     // Handlers keep running, and their journal records cannot be replayed correctly without
@@ -128,9 +128,7 @@ impl Dispatch {
             let text = format!("a backup has replaced the state, and {count} events that only this node had");
             self.core.log_line(Level::Warn, "devts::node", text);
         }
-        self.skip_contained(&snapshot);
-        self.event_set.replace(snapshot);
-        self.note_restored(forgotten);
+        self.event_set.restored(&self.core, self.life, snapshot, forgotten);
         let Some(search) = &mut self.transfer.search else { return };
         // Keep the value from the first restore: `is_better` checks later snapshots against it.
         search.replaced.get_or_insert(before);
@@ -140,26 +138,6 @@ impl Dispatch {
             let text = format!("got the state from {from} ({size})");
             self.core.log_line(Level::Info, "devts::node", text);
         }
-    }
-
-    /// Updates the event set after the `merge` hook has succeeded.
-    async fn merged(&mut self, mut snapshot: EventSet, forgotten: &[Life]) {
-        self.life.iter().for_each(|me| snapshot.gaps.forget(*me)); // we always have our own events
-        self.skip_contained(&snapshot);
-        let generation = self.event_set.generation_after_merge(&snapshot);
-        let gaps = self.event_set.merge(snapshot);
-        generation.into_iter().for_each(|generation| self.event_set.raise_generation(generation));
-        self.note_restored(forgotten);
-        self.report_state_gaps(gaps).await;
-    }
-
-    /// Passes the new version vector to the engine, so that the engine drops late events that the snapshot
-    /// already contained. The origins in `forgotten` are removed from the vector only afterwards, so that the
-    /// engine learns their sequence numbers too.
-    fn note_restored(&mut self, forgotten: &[Life]) {
-        self.core.monitor.restored(&self.event_set.listed);
-        self.core.command(Command::Restored(self.event_set.listed.clone()));
-        forgotten.iter().for_each(|origin| self.event_set.forget(*origin, 0));
     }
 
     /// Logs that the `restore` or `merge` hook has rejected a snapshot.

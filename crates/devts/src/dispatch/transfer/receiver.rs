@@ -38,7 +38,9 @@ impl Dispatch {
         let baseline = &join.baseline;
         self.life = Some(life);
         self.core.log.iter().for_each(|log| log.joined(life));
-        self.core.origins.ignored().into_iter().for_each(|origin| self.note_if_ignored(origin));
+        for origin in self.core.origins.ignored() {
+            self.event_set.note_if_ignored(&self.core, origin);
+        }
         let forgotten = self.event_set.forgotten.in_order();
         let forgotten = forgotten.filter(|(origin, last)| baseline.get(origin) < Some(last));
         self.core.monitor.joined(life, &baseline.clone().into_iter().chain(forgotten).collect());
@@ -390,11 +392,11 @@ impl Dispatch {
         let gaps: Vec<Gap> = self.missed_events().collect();
         for (origin, last) in std::mem::take(&mut self.transfer.join.baseline) {
             if self.core.origins.is_ignored(origin) {
-                self.skip_events(origin, last);
+                self.event_set.skip_events(&self.core, origin, last);
             }
         }
         for gap in &gaps {
-            self.advance_to(gap.origin, gap.last);
+            self.event_set.advance_to(&self.core, self.life, gap.origin, gap.last);
             let is_needed = self.transfer.join.needed.contains(&gap.origin);
             let is_missed = match self.transfer.join.earlier_state {
                 // A donor need not cover expired origins, and may not have noticed yet that it has missed
@@ -405,7 +407,7 @@ impl Dispatch {
                 EarlierState::Assumed => true,
             };
             if is_missed {
-                self.add_gap(*gap);
+                self.event_set.add_gap(&self.core, *gap);
             }
         }
         !gaps.is_empty()
