@@ -49,7 +49,7 @@ use scheduler::TurnScheduler;
 use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
-use stop::DrainLimit;
+use stop::StopProgress;
 use store::Persistence;
 use table::{Handler, Targets};
 use traces::TraceContexts;
@@ -78,11 +78,7 @@ pub(crate) struct Dispatch {
     backups: backup::Backups,
     /// Set when dispatch must exit.
     ended: Option<Cause>,
-    /// Whether the first `Item::Stop` has arrived.
-    stopping: bool,
-    drain_limit: DrainLimit,
-    /// Whether the `stopping` hook has run.
-    has_run_last_hook: bool,
+    stop_progress: StopProgress,
     /// The data recovered from the journal. Taken when it is replayed.
     stored: Option<Recovered>,
     unreadable: Unreadable,
@@ -123,9 +119,7 @@ impl Dispatch {
             held_queries: HeldQueries::default(),
             backups: backup::Backups::default(),
             ended: None,
-            stopping: false,
-            drain_limit: DrainLimit::default(),
-            has_run_last_hook: false,
+            stop_progress: StopProgress::default(),
             stored,
             unreadable: Unreadable::default(),
             trace_contexts: TraceContexts::new(),

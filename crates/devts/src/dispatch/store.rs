@@ -203,12 +203,12 @@ impl Dispatch {
     /// because checkpoints would otherwise pile up on a slow disk.
     pub(super) fn checkpoint(&mut self) {
         let Some(log) = self.core.log.clone() else { return };
-        if self.ended.is_some() || (!self.stopping && log.defer_checkpoint()) {
+        if self.ended.is_some() || (!self.stop_progress.has_begun() && log.defer_checkpoint()) {
             return;
         }
         // The stop timeout is extended for the size of the final checkpoint. If changes depend on that
         // checkpoint, its size has to be known before dispatch exits.
-        let needs_size = self.stopping && !self.core.event_sourced.load(Relaxed);
+        let needs_size = self.stop_progress.has_begun() && !self.core.event_sourced.load(Relaxed);
         if self.hooks.encodes_in_background && !needs_size {
             self.checkpoint_in_background(log);
         } else if let Some(state) = self.take_state(true) {

@@ -97,7 +97,8 @@ impl Dispatch {
         }
         let Some(gap) = self.event_set.gaps.iter().next() else { return };
         let accepts_snapshots = self.hooks.restore || self.hooks.merge;
-        if !accepts_snapshots || !self.joined || self.stopping || self.transfer.search.is_some() {
+        let is_running = self.joined && !self.stop_progress.has_begun();
+        if !accepts_snapshots || !is_running || self.transfer.search.is_some() {
             return;
         }
         let donors = self.transfer.candidates.with_fewer_gaps(&self.core.views.view(), &self.event_set);

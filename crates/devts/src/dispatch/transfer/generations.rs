@@ -94,7 +94,7 @@ impl Dispatch {
     pub(super) fn fetch_newer_generation(&mut self) -> bool {
         let donors = self.newer_replicas();
         let Some(&donor) = donors.first().filter(|_| self.hooks.restore) else { return false };
-        let is_busy = !self.joined || self.stopping || self.transfer.awaits_snapshot();
+        let is_busy = !self.joined || self.stop_progress.has_begun() || self.transfer.awaits_snapshot();
         let generations = &mut self.transfer.generations;
         if is_busy || self.scheduler.now() < generations.retry_at {
             return true;

@@ -104,7 +104,7 @@ impl Dispatch {
     }
 
     pub(in crate::dispatch) fn try_repair(&mut self) {
-        if self.stopping || self.transfer.search.is_some() {
+        if self.stop_progress.has_begun() || self.transfer.search.is_some() {
             return;
         }
         let replicas = self.transfer.candidates.readable_donors(&self.core.views.view()).collect();
