@@ -79,8 +79,6 @@ pub(crate) struct Dispatch {
     /// Set when dispatch must exit.
     ended: Option<Cause>,
     stop_progress: StopProgress,
-    /// The data recovered from the journal. Taken when it is replayed.
-    stored: Option<Recovered>,
     unreadable: Unreadable,
     trace_contexts: TraceContexts,
     persistence: Persistence,
@@ -102,7 +100,6 @@ impl Dispatch {
         core: Arc<Core>,
         node: Box<dyn AnyNode>,
         (entries, hooks): (Vec<Entry>, StateHooks),
-        stored: Option<Recovered>,
     ) -> Dispatch {
         let handlers = entries.into_iter().map(|entry| Handler { name: entry.name, typed: entry.typed });
         Dispatch {
@@ -120,7 +117,6 @@ impl Dispatch {
             backups: backup::Backups::default(),
             ended: None,
             stop_progress: StopProgress::default(),
-            stored,
             unreadable: Unreadable::default(),
             trace_contexts: TraceContexts::new(),
             persistence: Persistence::default(),
@@ -129,9 +125,9 @@ impl Dispatch {
         }
     }
 
-    /// Handles mailbox items until the node stops.
-    pub(crate) async fn run(mut self) {
-        if let Some(stored) = self.stored.take() {
+    /// Replays the data that was recovered from the journal, and handles mailbox items until the node stops.
+    pub(crate) async fn run(mut self, stored: Option<Recovered>) {
+        if let Some(stored) = stored {
             self.replay_journal(stored).await;
         }
         while self.ended.is_none() {

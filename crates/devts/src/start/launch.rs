@@ -98,9 +98,9 @@ pub(super) fn launch(
     core.add_own_types(own_types);
     log_start(&core, address, options.port.as_deref(), options.has_logged_health_mode);
     let hosted = host(core.clone(), seed ^ 1);
-    let dispatch = Dispatch::new(core.clone(), hosted, (entries, state_hooks), stored);
+    let dispatch = Dispatch::new(core.clone(), hosted, (entries, state_hooks));
     journal.into_iter().for_each(|journal| spawn_journal(&core, journal));
-    let dispatch = spawn_dispatch(&core, dispatch);
+    let dispatch = spawn_dispatch(&core, dispatch, stored);
     let port = start_accepting(&core, options.port, listener, options.id.is_some(), &mut engine);
     let secure = options.security.and_then(|protection| protection.secure(&core));
     let driver = Driver::new(core.clone(), engine, options.seeds, options.must_join, secure, port, dispatch);
@@ -137,10 +137,10 @@ fn spawn_journal(core: &Arc<Core>, journal: Journal) {
     };
 }
 
-fn spawn_dispatch(core: &Arc<Core>, dispatch: Dispatch) -> AbortHandle {
+fn spawn_dispatch(core: &Arc<Core>, dispatch: Dispatch, stored: Option<Recovered>) -> AbortHandle {
     let task_core = core.clone();
     core.tasks.spawn(async move {
-        report_panic(&task_core, "dispatch", task_core.driver.hold(dispatch.run())).await;
+        report_panic(&task_core, "dispatch", task_core.driver.hold(dispatch.run(stored))).await;
     })
 }
 
