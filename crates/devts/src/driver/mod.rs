@@ -33,7 +33,6 @@ mod statuses;
 mod usage;
 mod watchdog;
 
-use crate::members::announcement::Availability;
 use crate::members::member::PeerEvent;
 use crate::node_core::{Cause, Core};
 use crate::queues::mailbox::Item;
@@ -112,8 +111,6 @@ pub(crate) struct Driver {
     watchdog: Watchdog,
     /// The engine's count of requests beyond the limit of a peer, at the last periodic check.
     requests_busy: u64,
-    /// What this node announces, unless the node is unwell.
-    availability: Availability,
     isolation: Isolation,
     reunion: Reunion,
     remnants: Remnants,
@@ -203,7 +200,6 @@ impl Driver {
             stopping: None,
             watchdog: Watchdog::default(),
             requests_busy: 0,
-            availability: Availability::Available,
             isolation: Isolation::default(),
             reunion: Reunion::default(),
             remnants: Remnants::default(),

@@ -55,9 +55,10 @@ pub(crate) enum Announcement {
 ///
 /// [`Member::ready`](super::member::Member::ready) alone is not enough. A node with a stored state is marked
 /// ready before it has caught up completely, and a stopping node stays ready until it leaves.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) enum Availability {
     Starting,
+    #[default]
     Available,
     Stopping,
     /// The node hangs or has a full disk, in this minute of its clock. Peers read it as `Starting`, and the

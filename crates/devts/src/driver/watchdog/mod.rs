@@ -23,6 +23,8 @@ pub(super) struct Watchdog {
     timings: Timings,
     health: Health,
     standing: Standing,
+    /// What this node announces, unless the node is unwell.
+    availability: Availability,
     /// How the node last announced that it is unwell, unless it has revoked that.
     announced: Option<Availability>,
 }
@@ -71,7 +73,7 @@ impl Driver {
 
     /// Announces whether this node serves requests. Being unwell overrides that it does.
     pub(super) fn announce_availability(&mut self, availability: Availability, now: Instant) {
-        self.availability = availability;
+        self.watchdog.availability = availability;
         self.watchdog.announced = self.availability_to_announce(now);
         Announcement::Availability(self.watchdog.announced.unwrap_or(availability)).send(&mut self.engine);
         self.core.driver.wake(); // the engine's outputs may have been polled already in this iteration
@@ -80,13 +82,13 @@ impl Driver {
     /// Announces that the node has become well or unwell. It repeats the latter, because peers forget it.
     pub(super) fn renew_announcement(&mut self, now: Instant) {
         if self.availability_to_announce(now) != self.watchdog.announced {
-            self.announce_availability(self.availability, now);
+            self.announce_availability(self.watchdog.availability, now);
         }
     }
 
     /// Returns what a node that is unwell announces.
     fn availability_to_announce(&self, now: Instant) -> Option<Availability> {
-        if self.availability != Availability::Available || !self.core.is_unwell() {
+        if self.watchdog.availability != Availability::Available || !self.core.is_unwell() {
             return None;
         }
         let minute = now.since_origin().as_secs() / 60;
