@@ -88,3 +88,25 @@ fn no_file_uses_a_layer_above_it() {
     }
     assert!(seen > 300, "the imports were not found");
 }
+
+/// A part owns its state and receives everything else as arguments.
+#[test]
+fn no_part_of_a_task_uses_that_task() {
+    let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let mut files = vec![src.join("dispatch/stop/progress.rs")];
+    for part in ["links", "intake"] {
+        sources(&src.join("driver").join(part), &mut files);
+    }
+    for part in ["scheduler", "applied"] {
+        sources(&src.join("dispatch").join(part), &mut files);
+    }
+    for path in files {
+        let code = code(&path);
+        let mut words = code.split(|letter: char| !letter.is_alphanumeric());
+        assert!(
+            !words.any(|word| word == "Driver" || word == "Dispatch"),
+            "{} uses its task",
+            path.display()
+        );
+    }
+}
