@@ -4,8 +4,8 @@
 //!
 //! - An item that has left the mailbox and has not been handled is in the [`backlog`], or is held back. Held
 //!   items return to the front of the backlog, so no later item overtakes them once they are released.
-//! - The cached clock is read again after every wait and every poll of user code, so the time until the next
-//!   yield includes them.
+//! - The cached clock is read again after each yield, each wait for the mailbox and each poll of user code,
+//!   so a slow turn brings the next yield forward.
 //! - Credit is batched only while the backlog has items and turns are quick.
 
 mod backlog;
@@ -79,7 +79,7 @@ impl TurnScheduler {
         mailbox.swap(&mut self.arrived, self.backlog.bytes())
     }
 
-    /// Adds the fetched items to the backlog. A wait for them counts as a yield if `has_yielded` is set.
+    /// Adds the fetched items to the backlog. `has_yielded` says whether the wait for them counts as a yield.
     #[inline]
     pub(super) fn admit(&mut self, core: &Core, has_yielded: bool) {
         self.read_clock(core);
