@@ -94,14 +94,12 @@ pub(crate) struct Driver {
     /// The time at which the engine must be called again.
     engine_deadline: Instant,
     joined: bool,
-    /// Whether `Output::Joined` was part of the outputs that are being processed.
-    just_joined: bool,
     /// Whether `join` is still waiting for a member to confirm that it can connect back to this node's
     /// address.
     awaits_dial_back: bool,
-    /// The members that were present when this node joined. They are logged, but not reported as membership
-    /// changes.
-    initial_members: SortedSet<Life>,
+    /// Set while the outputs that include `Output::Joined` are being processed: the members that were present
+    /// at the join. They are logged, but not reported as membership changes.
+    initial_members: Option<SortedSet<Life>>,
     /// A report of an older process with this node's id, kept until this node has joined.
     duplicate_id: Option<PeerEvent>,
     /// Membership changes that have not been published yet, each with the view version that includes it.
@@ -191,9 +189,8 @@ impl Driver {
             timer: None,
             engine_deadline: Instant::ZERO,
             joined: false,
-            just_joined: false,
             awaits_dial_back: false,
-            initial_members: SortedSet::new(),
+            initial_members: None,
             duplicate_id: None,
             changes: Vec::new(),
             startup_wait: None,

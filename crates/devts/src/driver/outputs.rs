@@ -37,8 +37,7 @@ impl Driver {
                 Output::Wait(_) if self.calls.retry(&mut self.engine, now) => {}
                 Output::Wait(until) => {
                     self.engine_deadline = until;
-                    self.just_joined = false;
-                    self.initial_members.clear(); // from now on, their joins are reported
+                    self.initial_members = None; // from now on, their joins are reported
                     break;
                 }
                 Output::Dial { link, to } => self.links.dial(&self.core, link, to, self.joined),
@@ -201,12 +200,12 @@ impl Driver {
 
     /// Handles this node's admission to the cluster.
     fn joined(&mut self, now: Instant, donors: Vec<NodeId>) {
-        (self.joined, self.just_joined) = (true, true);
+        self.joined = true;
         self.engine.seed_node().map(|node| self.core.joining.joined_through.set(node));
         self.log_joined();
         let life = self.engine.me().life;
         let others = self.engine.view().map(|claim| claim.life).filter(|other| *other != life);
-        self.initial_members = others.collect();
+        self.initial_members = Some(others.collect());
         self.publish_view();
         let origins = self.engine.vector().into_keys().chain(self.core.origins.all());
         origins.for_each(|origin| _ = self.review_origin(origin));
@@ -220,11 +219,16 @@ impl Driver {
         self.core.driver.wake();
     }
 
+    /// Returns whether the outputs that are being processed include this node's join.
+    pub(super) fn has_just_joined(&self) -> bool {
+        self.initial_members.is_some()
+    }
+
     /// Removes events that arrived with the welcome message from the join baseline, which lists the events
     /// that this node has missed. The engine delivers these events right after the join, so they are not
     /// missing.
     fn lower_baseline(&mut self, origin: Life, first: u64) {
-        if !self.just_joined {
+        if !self.has_just_joined() {
             return;
         }
         for item in &mut self.items {
@@ -274,7 +278,8 @@ impl Driver {
 
     fn member_changed(&mut self, now: Instant, change: &MemberChange) {
         let member = Member::new(&change.member, &self.core.infos);
-        let is_initial = change.kind == ChangeKind::Joined && self.initial_members.remove(&member.life());
+        let is_initial = change.kind == ChangeKind::Joined
+            && self.initial_members.as_mut().is_some_and(|initial| initial.remove(&member.life()));
         self.log_change(now, change, is_initial);
         let event = PeerEvent::new(change.kind, member);
         if is_initial {
@@ -315,7 +320,7 @@ impl Driver {
         self.changes.sort_by_key(|(_, version)| *version);
         let member = |claim| Member::new(claim, &self.core.infos);
         let view = || View::new(self.engine.view_version(), self.engine.view().map(member).collect());
-        if self.joined && !self.just_joined {
+        if self.joined && !self.has_just_joined() {
             self.core.views.change(self.engine.view_version(), &self.changes);
         } else {
             self.core.views.begin(view(), &self.changes); // contains the initial members

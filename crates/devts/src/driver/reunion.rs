@@ -61,8 +61,8 @@ impl Driver {
     /// Records the loss or the return of an instance.
     pub(super) fn note_reunion(&mut self, now: Instant, change: &MemberChange) {
         let address = change.member.address;
-        if !self.core.accepts_snapshots || !self.joined || self.just_joined || address == self.core.address()
-        {
+        let was_member = self.joined && !self.has_just_joined();
+        if !self.core.accepts_snapshots || !was_member || address == self.core.address() {
             return;
         }
         self.forget_completed_reunion();
