@@ -5,17 +5,17 @@
 //! for the driver, for credit or for a peer, so it cannot deadlock with them.
 
 pub(crate) mod any_node;
+mod applied;
 mod applying;
-mod backlog;
 mod backup;
 mod built_in;
 mod confirmations;
 mod encoding;
 mod event_types;
 mod holding;
-mod ignored;
 mod replay;
 mod run;
+mod scheduler;
 mod stop;
 mod store;
 mod table;
@@ -29,46 +29,33 @@ use crate::api::state_hooks::StateHooks;
 use crate::api::turn::{BoxTurn, Turn};
 use crate::config::OnPanic;
 use crate::data::Recovered;
-use crate::event_set::{EventSet, Gap};
+use crate::event_set::Gap;
 use crate::members::member::PeerEvent;
 use crate::node_core::join_error::JoinError;
-use crate::node_core::turn::{Guarded, TurnMarker, yield_now};
+use crate::node_core::turn::TurnMarker;
 use crate::node_core::{Cause, Core};
-use crate::queues::command::{Command, Consumed};
+use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::HandledOwn;
 use crate::sync::waiters::Woken;
 use crate::unread::Unread;
 use any_node::AnyNode;
-use backlog::Backlog;
+use applied::AppliedEvents;
 use confirmations::HeldQueries;
-use devts_proto::sorted::SortedSet;
-use devts_proto::{Life, NodeId};
+use devts_proto::Life;
 use holding::waits_for_state;
 use log::Level;
+use scheduler::TurnScheduler;
 use std::any::Any;
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
-use stop::DrainLimit;
+use stop::StopProgress;
 use store::Persistence;
 use table::{Handler, Targets};
 use traces::TraceContexts;
 use transfer::{StateRequest, StateTransfer};
 use unread::UnreadCheck;
 use unreadable::Unreadable;
-
-/// Dispatch yields after this long. It may share a thread with the driver, which has to send heartbeats.
-const YIELD_AFTER: Duration = Duration::from_millis(1);
-/// Dispatch also yields after handling this many items and calls. The driver can then send the responses in
-/// one write, and the callers process them while the next handlers run.
-const YIELD_EVERY: usize = 16;
-/// Flow control credit is returned to senders in batches of this many bytes. Any value up to a quarter of the
-/// smallest receive window would work.
-const CREDIT_BATCH: usize = 64 * 1024;
-/// After a handler has run for this long, flow control credit is returned immediately instead of being
-/// batched, so that the engine sees that the node is making progress.
-const SLOW_TURN: Duration = Duration::from_millis(100);
 
 /// The state of the dispatch task.
 pub(crate) struct Dispatch {
@@ -80,40 +67,18 @@ pub(crate) struct Dispatch {
     life: Option<Life>,
     /// Whether the `joined` hook has completed.
     joined: bool,
-    /// The events that have been applied to the node's state. Events that this node emitted itself are
-    /// normally tracked by the outbox, and appear here only if a restored snapshot contained them.
-    event_set: EventSet,
+    /// The events that have been applied to the node's state.
+    event_set: AppliedEvents,
     /// What the state is missing of those events, because another release has written it.
     unread: Unread,
     unread_check: UnreadCheck,
-    /// The origins that are not ignored, but whose last events were skipped and are missing from the journal.
-    unrecorded: SortedSet<Life>,
-    backlog: Backlog,
-    /// The runtime's clock, cached after the last turn or mailbox poll.
-    now: Duration,
-    /// The time at which dispatch last yielded.
-    last_yield: Duration,
-    /// The number of items and calls handled since the last yield. A node that keeps messaging itself never
-    /// finds its mailbox empty, so it has to yield explicitly.
-    handled: usize,
-    /// The items that were just taken from the mailbox.
-    arrived: VecDeque<Item>,
-    /// Items that are held back until the node has joined, or has finished waiting for a snapshot.
-    held: VecDeque<Item>,
+    scheduler: TurnScheduler,
     transfer: StateTransfer,
     held_queries: HeldQueries,
     backups: backup::Backups,
-    /// The number of bytes that have been handled, but not yet returned to their senders as credit.
-    consumed: Consumed,
     /// Set when dispatch must exit.
     ended: Option<Cause>,
-    /// Whether the first `Item::Stop` has arrived.
-    stopping: bool,
-    drain_limit: DrainLimit,
-    /// Whether the `stopping` hook has run.
-    has_run_last_hook: bool,
-    /// The data recovered from the journal. Taken when it is replayed.
-    stored: Option<Recovered>,
+    stop_progress: StopProgress,
     unreadable: Unreadable,
     trace_contexts: TraceContexts,
     persistence: Persistence,
@@ -135,7 +100,6 @@ impl Dispatch {
         core: Arc<Core>,
         node: Box<dyn AnyNode>,
         (entries, hooks): (Vec<Entry>, StateHooks),
-        stored: Option<Recovered>,
     ) -> Dispatch {
         let handlers = entries.into_iter().map(|entry| Handler { name: entry.name, typed: entry.typed });
         Dispatch {
@@ -144,25 +108,15 @@ impl Dispatch {
             node,
             life: None,
             joined: false,
-            event_set: EventSet::default(),
+            event_set: AppliedEvents::default(),
             unread: Unread::default(),
             unread_check: UnreadCheck::default(),
-            unrecorded: SortedSet::new(),
-            backlog: Backlog::default(),
-            now: core.runtime.now(),
-            last_yield: core.runtime.now(),
-            handled: 0,
-            arrived: VecDeque::new(),
-            held: VecDeque::new(),
+            scheduler: TurnScheduler::new(&core),
             transfer: StateTransfer::new(core.clone()),
             held_queries: HeldQueries::default(),
             backups: backup::Backups::default(),
-            consumed: Consumed::default(),
             ended: None,
-            stopping: false,
-            drain_limit: DrainLimit::default(),
-            has_run_last_hook: false,
-            stored,
+            stop_progress: StopProgress::default(),
             unreadable: Unreadable::default(),
             trace_contexts: TraceContexts::new(),
             persistence: Persistence::default(),
@@ -171,23 +125,17 @@ impl Dispatch {
         }
     }
 
-    /// Handles mailbox items until the node stops.
-    pub(crate) async fn run(mut self) {
-        if let Some(stored) = self.stored.take() {
+    /// Replays the data that was recovered from the journal, and handles mailbox items until the node stops.
+    pub(crate) async fn run(mut self, stored: Option<Recovered>) {
+        if let Some(stored) = stored {
             self.replay_journal(stored).await;
         }
         while self.ended.is_none() {
-            if self.must_check_mailbox() {
-                let left = self.backlog.bytes();
-                let waited = self.core.mailbox.swap(&mut self.arrived, left).await;
-                self.now = self.core.runtime.now();
-                if waited {
-                    (self.handled, self.last_yield) = (0, self.now);
-                }
-                self.backlog.append(&mut self.arrived, self.now);
+            if self.scheduler.must_check(&self.core.mailbox) {
+                let waited = self.scheduler.fetch(&self.core.mailbox).await;
+                self.scheduler.admit(&self.core, waited);
             }
-            let Some(item) = self.backlog.pop(self.now, &self.core.interests) else { continue };
-            self.handled += 1;
+            let Some(item) = self.scheduler.next_item(&self.core.interests) else { continue };
             self.begin_item(&item);
             self.take(item).await;
             self.end_item().await;
@@ -195,41 +143,24 @@ impl Dispatch {
             if self.joined {
                 // Other tasks may read the state only while a closure that reads it could run too, unless the
                 // state is so large that they would wait for seconds.
-                let is_readable =
-                    (self.held.is_empty() && !self.transfer.awaits_snapshot()) || self.hooks.applies_in_steps;
+                let is_readable = (!self.scheduler.holds_items() && !self.transfer.awaits_snapshot())
+                    || self.hooks.applies_in_steps;
                 self.node.after_turn(is_readable && self.ended.is_none());
             }
-            if self.backlog.is_empty() && self.consumed.sum > 0 {
-                self.return_credit();
-            }
+            self.scheduler.return_credit_if_idle(&self.core);
             if self.ended.is_some() {
                 break;
             }
             self.answer_state_requests();
             self.answer_applied_queries();
-            if self.handled >= YIELD_EVERY || self.now >= self.last_yield + YIELD_AFTER {
-                self.yield_now().await;
+            if self.scheduler.has_handled_enough() || self.scheduler.is_out_of_time() {
+                self.scheduler.yield_now(&self.core).await;
             }
         }
         if let Some(cause) = self.ended.take() {
             self.core.stop(cause.clone());
             self.core.set_stop_error(cause);
         }
-    }
-
-    /// Returns whether the next turn may belong to an item that is still in the mailbox.
-    fn must_check_mailbox(&self) -> bool {
-        let mailbox = &self.core.mailbox;
-        self.backlog.is_empty()
-            || mailbox.has_others()
-            || (self.backlog.wants_events() && mailbox.has_items())
-    }
-
-    /// Yields to other tasks.
-    async fn yield_now(&mut self) {
-        yield_now(&self.core, self.now >= self.last_yield + YIELD_AFTER).await;
-        self.now = self.core.runtime.now();
-        (self.handled, self.last_yield) = (0, self.now);
     }
 
     async fn take(&mut self, item: Item) {
@@ -253,12 +184,12 @@ impl Dispatch {
             Item::Gap { origin, first, last, may_search } => {
                 self.gap(Gap { origin, first, last }, may_search).await
             }
-            Item::Skipped { origin, skip } => self.take_skip(origin, skip.take()),
+            Item::Skipped { origin, skip } => self.event_set.take_skip(&self.core, origin, skip.take()),
             Item::Forgotten { origin } => self.forget_origin(origin),
             Item::Calls { from, ty, first, more } => self.calls((from, ty), first, more).await,
             Item::Open { from, ty, body, endpoint, cost } => {
                 self.open(Some(from), ty, body, endpoint).await;
-                self.consumed(from.node, 0, cost);
+                self.scheduler.consumed(&self.core, from.node, 0, cost);
             }
             Item::OwnOpen { ty, body, endpoint } => self.own_open(ty, body, endpoint).await,
             Item::OwnCall { ty, body, request } => self.own_call(ty, body, request).await,
@@ -295,13 +226,8 @@ impl Dispatch {
 
     /// Drops the bookkeeping of a departed origin that the cluster no longer tracks.
     fn forget_origin(&mut self, origin: Life) {
-        if let Some(last) = self.event_set.listed.get(&origin).copied() {
-            self.event_set.forget(origin, last);
-            self.core.log.iter().for_each(|log| log.record(|records| records.forgotten(origin, last)));
-        }
-        self.core.log.iter().for_each(|log| log.forget(origin));
+        self.event_set.forget(&self.core, origin);
         self.targets.forget(origin);
-        self.unrecorded.remove(&origin);
         self.core.outcomes.forget(origin);
         self.trace_contexts.retain(|(sender, _), _| *sender != Some(origin));
         self.transfer.forget(origin);
@@ -314,22 +240,6 @@ impl Dispatch {
             core.runtime.sleep(delay).await;
             core.mailbox.push(item);
         });
-    }
-
-    // ---- Credit ----
-
-    fn consumed(&mut self, via: NodeId, events: usize, calls: usize) {
-        self.consumed.add(via, events, calls);
-        if self.consumed.sum >= CREDIT_BATCH || self.now >= self.last_yield + SLOW_TURN {
-            self.return_credit();
-        }
-    }
-
-    fn return_credit(&mut self) {
-        let wakes = self.core.outbox().return_credit(&mut self.consumed);
-        if wakes {
-            self.core.driver.wake();
-        }
     }
 
     fn release_own(&mut self, own: HandledOwn) {
@@ -354,7 +264,7 @@ impl Dispatch {
         self.core.turn_counter.set(Some(name.into()));
         let mark = TurnMarker::new(&self.core);
         let future = turn(&mut *self.node);
-        let result = Guarded::new(&self.core, &mut self.now, (name, mark), future).await;
+        let result = self.scheduler.guarded(&self.core, (name, mark), future).await;
         self.finish_turn(result)
     }
 
@@ -407,7 +317,7 @@ impl Dispatch {
                 self.note_age_of_state();
                 self.core.command(Command::SetReady);
                 self.core.joined(Ok(()));
-                self.release();
+                self.scheduler.release_all();
             }
             Some(Err(error)) => {
                 self.core.joined(Err(JoinError::of_hook(error)));

@@ -1,8 +1,7 @@
 //! Executes the engine's outputs in order.
 
-use super::{Driver, seeds};
+use super::Driver;
 use crate::api::handle::StopError;
-use crate::driver::dial::{DialTarget, dial};
 use crate::members::announcement::{Announcement, Availability};
 use crate::members::member::{Member, PeerEvent};
 use crate::members::views::View;
@@ -15,11 +14,9 @@ use crate::queues::skipped::Skip;
 use crate::sync::lock;
 use crate::text::one_line;
 use crate::traces::TRACEPARENT;
-use devts_proto::engine::{
-    Call, ChangeKind, CloseReason, DialBack, MemberChange, Output, Refusal, Room, Target, Undeliverable,
-};
+use devts_proto::engine::{Call, ChangeKind, DialBack, MemberChange, Output, Refusal, Room, Undeliverable};
 use devts_proto::member::Known;
-use devts_proto::{Instant, Life, LinkId, NodeId};
+use devts_proto::{Instant, Life, NodeId};
 use log::Level;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -40,18 +37,12 @@ impl Driver {
                 Output::Wait(_) if self.calls.retry(&mut self.engine, now) => {}
                 Output::Wait(until) => {
                     self.engine_deadline = until;
-                    self.just_joined = false;
-                    self.initial_members.clear(); // from now on, their joins are reported
+                    self.initial_members = None; // from now on, their joins are reported
                     break;
                 }
-                Output::Dial { link, to } => self.dial(link, to),
-                Output::Write(link) => {
-                    if let Some(open) = self.links.get_mut(&link) {
-                        open.has_output = true;
-                        self.to_write.push(link);
-                    }
-                }
-                Output::Close { link, reason, last } => self.close(link, &reason, &last),
+                Output::Dial { link, to } => self.links.dial(&self.core, link, to, self.joined),
+                Output::Write(link) => self.links.request_write(link),
+                Output::Close { link, reason, last } => self.links.close(&self.core, link, &reason, &last),
                 Output::Joined { donors } => self.joined(now, donors),
                 Output::Refused { refusal, text } => self.refused(refusal, &text),
                 Output::SeedRefused { refusal, text } => self.seed_refused(refusal, &text),
@@ -205,56 +196,16 @@ impl Driver {
         }
     }
 
-    fn dial(&mut self, link: LinkId, to: Target) {
-        let goal = match to {
-            Target::Seed(index) => self.start_seed_dial(link, index),
-            Target::Address(address) => DialTarget::Address(address),
-        };
-        dial(&self.core, link, goal);
-    }
-
-    fn close(&mut self, id: LinkId, reason: &CloseReason, last: &[u8]) {
-        if let Some(why) = seeds::close_fault(reason) {
-            self.note_seed(id, why);
-        }
-        let peer = self.links.get(&id).map(|link| link.peer);
-        if peer.is_some() {
-            self.name_watcher.link_closed();
-        }
-        let name = || peer.map_or("a peer".into(), |peer| peer.to_string());
-        let machine = || peer.map_or(String::new(), |peer| peer.ip().to_string());
-        match reason {
-            CloseReason::Misbehaved(text) => {
-                let text = format!("closing the connection to {}, which broke the protocol: {text}", name());
-                self.warn_of_peer(&format!("misbehaved {}", machine()), &text);
-            }
-            CloseReason::Unwelcome(refusal, text) => {
-                let text = format!("refused {}: {refusal}: {}", name(), one_line(text));
-                self.warn_of_peer(&format!("{refusal} {}", machine()), &text);
-            }
-            reason => self.core.log_line(
-                Level::Debug,
-                "devts::transport",
-                format_args!("closing link {}: {reason:?}", id.0),
-            ),
-        }
-        let Some(link) = self.links.remove(&id).filter(|link| !link.is_broken()) else { return };
-        let (stream, rest) = link.into_rest(last);
-        if !rest.is_empty() {
-            super::close::close(&self.core, stream, rest);
-        }
-    }
-
     // ---- Membership ----
 
     /// Handles this node's admission to the cluster.
     fn joined(&mut self, now: Instant, donors: Vec<NodeId>) {
-        (self.joined, self.just_joined) = (true, true);
+        self.joined = true;
         self.engine.seed_node().map(|node| self.core.joining.joined_through.set(node));
         self.log_joined();
         let life = self.engine.me().life;
         let others = self.engine.view().map(|claim| claim.life).filter(|other| *other != life);
-        self.initial_members = others.collect();
+        self.initial_members = Some(others.collect());
         self.publish_view();
         let origins = self.engine.vector().into_keys().chain(self.core.origins.all());
         origins.for_each(|origin| _ = self.review_origin(origin));
@@ -268,11 +219,16 @@ impl Driver {
         self.core.driver.wake();
     }
 
+    /// Returns whether the outputs that are being processed include this node's join.
+    pub(super) fn has_just_joined(&self) -> bool {
+        self.initial_members.is_some()
+    }
+
     /// Removes events that arrived with the welcome message from the join baseline, which lists the events
     /// that this node has missed. The engine delivers these events right after the join, so they are not
     /// missing.
     fn lower_baseline(&mut self, origin: Life, first: u64) {
-        if !self.just_joined {
+        if !self.has_just_joined() {
             return;
         }
         for item in &mut self.items {
@@ -290,7 +246,7 @@ impl Driver {
         let why = if refusal == Refusal::NotThatNode { text.clone() } else { by_member() };
         self.core.log_problem(Level::Warn, "devts::membership", &why, &why);
         if !self.joined {
-            let untrusted = self.untrusted_seed().filter(|_| refusal == Refusal::NotThatNode);
+            let untrusted = self.links.untrusted_seed().filter(|_| refusal == Refusal::NotThatNode);
             self.core.joined(Err(untrusted.unwrap_or(JoinError::Refused { refusal, text })));
             self.core.stop(Cause::Requested);
         }
@@ -322,7 +278,8 @@ impl Driver {
 
     fn member_changed(&mut self, now: Instant, change: &MemberChange) {
         let member = Member::new(&change.member, &self.core.infos);
-        let is_initial = change.kind == ChangeKind::Joined && self.initial_members.remove(&member.life());
+        let is_initial = change.kind == ChangeKind::Joined
+            && self.initial_members.as_mut().is_some_and(|initial| initial.remove(&member.life()));
         self.log_change(now, change, is_initial);
         let event = PeerEvent::new(change.kind, member);
         if is_initial {
@@ -363,7 +320,7 @@ impl Driver {
         self.changes.sort_by_key(|(_, version)| *version);
         let member = |claim| Member::new(claim, &self.core.infos);
         let view = || View::new(self.engine.view_version(), self.engine.view().map(member).collect());
-        if self.joined && !self.just_joined {
+        if self.joined && !self.has_just_joined() {
             self.core.views.change(self.engine.view_version(), &self.changes);
         } else {
             self.core.views.begin(view(), &self.changes); // contains the initial members

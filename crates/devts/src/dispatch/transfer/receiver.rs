@@ -38,7 +38,9 @@ impl Dispatch {
         let baseline = &join.baseline;
         self.life = Some(life);
         self.core.log.iter().for_each(|log| log.joined(life));
-        self.core.origins.ignored().into_iter().for_each(|origin| self.note_if_ignored(origin));
+        for origin in self.core.origins.ignored() {
+            self.event_set.note_if_ignored(&self.core, origin);
+        }
         let forgotten = self.event_set.forgotten.in_order();
         let forgotten = forgotten.filter(|(origin, last)| baseline.get(origin) < Some(last));
         self.core.monitor.joined(life, &baseline.clone().into_iter().chain(forgotten).collect());
@@ -72,7 +74,7 @@ impl Dispatch {
         }
         if donors.is_empty() && self.core.log.is_some() && expected > 1 && !is_alone {
             self.transfer.is_exchanging = true;
-            self.release(); // items that arrived earlier must precede the exchanged events
+            self.scheduler.release_all(); // items that arrived earlier must precede the exchanged events
             return self.core.command(Command::Exchange);
         }
         self.complete(donors).await;
@@ -214,7 +216,7 @@ impl Dispatch {
                 // Closures run during a merge and may wait for other tasks that emit, so allow emitting
                 // again.
                 self.core.set_gate(Gate::Restoring, false);
-                self.release_own_items();
+                self.scheduler.release_own_items();
                 search.tried.clear();
                 self.retry_later(&mut search);
             }
@@ -329,7 +331,7 @@ impl Dispatch {
             self.checkpoint();
         }
         self.core.set_gate(Gate::Restoring, false);
-        self.release();
+        self.scheduler.release_all();
         self.announce_rank();
     }
 
@@ -369,15 +371,15 @@ impl Dispatch {
                 if self.event_set.last(gap.origin) < gap.last {
                     self.report_gap(gap).await;
                 }
-                self.release();
+                self.scheduler.release_all();
             }
             Purpose::Generation if restored => {
                 let text = "got the state that another replica has restored from a backup";
                 self.core.log_line(Level::Info, "devts::node", text);
                 self.report_state_gaps(self.event_set.gaps.iter().collect()).await;
-                self.release();
+                self.scheduler.release_all();
             }
-            Purpose::Generation | Purpose::Repair => self.release(),
+            Purpose::Generation | Purpose::Repair => self.scheduler.release_all(),
         }
         self.announce_rank();
         self.try_fill_gaps();
@@ -390,11 +392,11 @@ impl Dispatch {
         let gaps: Vec<Gap> = self.missed_events().collect();
         for (origin, last) in std::mem::take(&mut self.transfer.join.baseline) {
             if self.core.origins.is_ignored(origin) {
-                self.skip_events(origin, last);
+                self.event_set.skip_events(&self.core, origin, last);
             }
         }
         for gap in &gaps {
-            self.advance_to(gap.origin, gap.last);
+            self.event_set.advance_to(&self.core, self.life, gap.origin, gap.last);
             let is_needed = self.transfer.join.needed.contains(&gap.origin);
             let is_missed = match self.transfer.join.earlier_state {
                 // A donor need not cover expired origins, and may not have noticed yet that it has missed
@@ -405,7 +407,7 @@ impl Dispatch {
                 EarlierState::Assumed => true,
             };
             if is_missed {
-                self.add_gap(*gap);
+                self.event_set.add_gap(&self.core, *gap);
             }
         }
         !gaps.is_empty()
