@@ -2,8 +2,9 @@
 //!
 //! [`TurnScheduler`] keeps these invariants:
 //!
-//! - An item that has left the mailbox and has not been handled is in the [`backlog`], or is held back. Held
-//!   items return to the front of the backlog, so no later item overtakes them once they are released.
+//! - An item that has left the mailbox and has not been handled is in the [`backlog`] or is held back, except
+//!   between `fetch` and `admit`. Held items return to the front of the backlog, so no later item overtakes
+//!   them once they are released.
 //! - The cached clock is read again after each yield, each wait for the mailbox and each poll of user code,
 //!   so a slow turn brings the next yield forward.
 //! - Credit is batched only while the backlog has items and turns are quick.

@@ -4,7 +4,8 @@
 //!
 //! - The engine knows the link of every stream. Unless the engine has closed a link itself, it is notified
 //!   when the stream is dropped.
-//! - Received bytes leave this module only if they are for this node, and the peer's credentials are trusted.
+//! - Received bytes leave this module only if the peer's credentials are trusted. A complete `Hello` for a
+//!   sibling never reaches this engine.
 //! - A stream that can make progress is listed for the next round, or has registered its own waker. A wakeup
 //!   therefore polls only the links that are ready.
 
