@@ -5,11 +5,10 @@
 
 use devts::sim::{Fault, Faults, MachineId, Run, Shared, Sim, seeds};
 use devts::{Node, Result};
+use devts_fixtures::SECOND;
 use devts_nodes::Services;
 use std::cell::RefCell;
 use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 thread_local! {
     /// Each simulation runs on its own thread.

@@ -2,16 +2,12 @@
 //!
 //! The propagator is global, so these tests are a separate binary.
 
-#![allow(clippy::disallowed_types, reason = "OpenTelemetry writes headers into a `HashMap`")]
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
-#[allow(dead_code, reason = "the tests of devts use the rest")]
-#[path = "../../devts/tests/trace_context/harness.rs"]
-mod harness;
-
-use crate::harness::{Filter, INFO, SECOND, http_request, is_in, simulate, turns};
 use devts::Result;
 use devts::rt::Runtime;
+use devts_fixtures::SECOND;
+use devts_fixtures::traces::{Filter, INFO, http_request, is_in, simulate, turns};
 use devts_nodes::queue::{Queues, QueuesHandle};
 use devts_nodes::store::{Store, StoreHandle};
 use devts_nodes::{Hub, HubHandle, Kv, KvHandle, RemoteKv};

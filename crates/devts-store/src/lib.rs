@@ -91,7 +91,7 @@ mod cron;
 mod disk_machine;
 mod error;
 #[cfg(test)]
-mod from_seeds;
+use devts_fixtures::from_seeds;
 mod id;
 #[doc(hidden)]
 pub mod internal;

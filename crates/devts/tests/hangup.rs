@@ -5,6 +5,7 @@
 #![allow(clippy::print_stdout, reason = "the parent process reads the output")]
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+use devts_fixtures::nodes::Quiet;
 use devts_harness::{Child, wait_until};
 use std::process::Command;
 use std::time::Duration;
@@ -12,11 +13,6 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// Selects the behaviour of the child: `plain` or `reloads`.
 const MODE: &str = "DEVTS_TEST_HANGUP";
-
-struct Quiet;
-
-#[devts::node("quiet")]
-impl devts::Node for Quiet {}
 
 /// The entry point of the child process. Does nothing in a normal test run.
 #[test]

@@ -10,6 +10,7 @@ use common::{Note, ledger, life, pki, until};
 use devts::closures::{Cx, State};
 use devts::rt::{BoxFuture, Listener, Stream, Transport};
 use devts::{Cluster, Event, Node, NodeId};
+use devts_fixtures::{forward, with_world};
 use futures_util::AsyncWriteExt;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -199,9 +200,8 @@ fn both_ends_log_an_expired_certificate() {
 fn node_warns_about_expired_and_expiring_certificates() {
     capture_log();
     let root = pki::Authority::new("root");
-    let world = devts_sim::World::new(1);
-    let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
         for (name, end) in [("ended", (2025, 6, 1)), ("ending", (2026, 1, 4)), ("lasting", (2027, 1, 1))] {
             let files = pki::Files::new();
             files.write("ca.pem", root.pem());
@@ -210,7 +210,6 @@ fn node_warns_about_expired_and_expiring_certificates() {
             node.stop().await.unwrap();
         }
     });
-    outcome.unwrap();
     let lines = LINES.lock().unwrap().clone();
     let warned = |text: &str| {
         let warning = format!("the certificate of the authority {text}");
@@ -244,14 +243,12 @@ fn second_node_of_one_kind_in_a_process_gets_a_warning_that_names_the_remedy() {
 #[test]
 fn each_start_logs_whether_persisted_data_was_found() {
     capture_log();
-    let world = devts_sim::World::new(1);
-    let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
         for _ in 0..2 {
             ledger(&runtime, ()).data("volume").await.unwrap().stop().await.unwrap();
         }
     });
-    outcome.unwrap();
     let found = ["none yet", "left by the process that started at 2026-01-01 00:00:00 UTC"];
     let lines = found.map(|found| format!("INFO devts data in volume: {found}"));
     assert_eq!(lines.each_ref().map(|line| logged(line)), [1, 1], "{:?}", LINES.lock().unwrap());
@@ -265,9 +262,8 @@ fn lines_with(text: &str) -> Vec<String> {
 #[test]
 fn full_restart_is_not_logged_as_a_new_cluster() {
     capture_log();
-    let world = devts_sim::World::new(73);
-    let runtimes = ["n1", "n2"].map(|name| Arc::new(world.machine(name)) as common::ArcRuntime);
-    let outcome = world.block_on(async {
+    with_world(73, async |world| {
+        let runtimes = ["n1", "n2"].map(|name| Arc::new(world.machine(name)) as common::ArcRuntime);
         for _ in 0..2 {
             let [first, second] = runtimes.each_ref().map(|runtime| {
                 let node = ledger(runtime, ["n1:4000", "n2:4000"]).bind(4000).cluster("restarted");
@@ -277,7 +273,6 @@ fn full_restart_is_not_logged_as_a_new_cluster() {
             common::stop([first, second]).await;
         }
     });
-    outcome.unwrap();
     let text = "is the first member of cluster `restarted`: the instances that are starting join it now";
     assert_eq!(lines_with(text).len(), 2, "{:?}", lines_with("`restarted`"));
 }
@@ -285,9 +280,8 @@ fn full_restart_is_not_logged_as_a_new_cluster() {
 #[test]
 fn process_that_only_reports_its_health_says_so_once_at_the_start() {
     capture_log();
-    let world = devts_sim::World::new(74);
-    let warnings = |node: &Cluster| warnings_of(node, "health is only reported (`DEVTS_HEALTH=report`");
-    let outcome = world.block_on(async {
+    with_world(74, async |world| {
+        let warnings = |node: &Cluster| warnings_of(node, "health is only reported (`DEVTS_HEALTH=report`");
         for (health, of_later_node, expected) in
             [("report", None, [1, 0]), ("enforce", None, [0, 0]), ("enforce", Some(false), [0, 1])]
         {
@@ -304,15 +298,13 @@ fn process_that_only_reports_its_health_says_so_once_at_the_start() {
             process.stop().await.unwrap();
         }
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn second_node_in_a_directory_says_at_once_that_it_waits_for_the_lock() {
     capture_log();
-    let world = devts_sim::World::new(75);
-    let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
-    let outcome = world.block_on(async {
+    with_world(75, async |world| {
+        let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
         let first = ledger(&runtime, ()).data("contested").await.unwrap();
         let second = ledger(&runtime, ()).data("contested").into_future();
         let release = async {
@@ -325,15 +317,13 @@ fn second_node_in_a_directory_says_at_once_that_it_waits_for_the_lock() {
         };
         futures_util::future::join(second, release).await.0.unwrap();
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn a_joiner_logs_what_it_waits_for() {
     capture_log();
-    let world = devts_sim::World::new(1);
-    let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
         let joining = |id, config: devts::Config| {
             ledger(&runtime, "127.0.0.1:9").node_id(NodeId::new(id).unwrap()).cluster("orders").config(config)
         };
@@ -343,7 +333,6 @@ fn a_joiner_logs_what_it_waits_for() {
         joining(0x3A18, config).must_join().await.unwrap_err();
         joining(0x3A19, devts::Config::lan()).await.unwrap().stop().await.unwrap();
     });
-    outcome.unwrap();
     let seeds = "seed addresses: 127.0.0.1:9 (connection refused)";
     for (node, waits, times) in [
         ("n14871", format!("waiting for 2 of 3 expected nodes, 1 so far; {seeds}"), 3),
@@ -359,9 +348,8 @@ fn a_joiner_logs_what_it_waits_for() {
 #[test]
 fn messages_to_a_member_that_leaves_cause_no_warning() {
     capture_log();
-    let world = devts_sim::World::new(1);
-    let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
-    let leaver = world.block_on(async {
+    let leaver = with_world(1, async |world| {
+        let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
         let first = ledger(&runtime, ()).await.unwrap();
         let leaving = ledger(&runtime, first.address()).must_join().await.unwrap();
         let to = leaving.id();
@@ -375,7 +363,7 @@ fn messages_to_a_member_that_leaves_cause_no_warning() {
         first.stop().await.unwrap();
         to
     });
-    let late = format!("`test.note` cannot be delivered to node {}", leaver.unwrap());
+    let late = format!("`test.note` cannot be delivered to node {}", leaver);
     let lines = LINES.lock().unwrap().clone();
     let lines: Vec<_> = lines.iter().filter(|line| line.contains(&late)).collect();
     assert!(!lines.is_empty() && lines.iter().all(|line| line.starts_with("INFO ")), "{lines:?}");
@@ -385,9 +373,8 @@ fn messages_to_a_member_that_leaves_cause_no_warning() {
 #[test]
 fn messages_lost_in_a_partition_cause_a_warning() {
     capture_log();
-    let world = devts_sim::World::new(1);
-    let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
         let mut long_timeout = devts::Config::local();
         long_timeout.engine.silent_after = Duration::from_secs(600);
         let first = ledger(&runtime, ()).config(long_timeout).await.unwrap();
@@ -409,15 +396,13 @@ fn messages_lost_in_a_partition_cause_a_warning() {
         first.stop().await.unwrap();
         other.stop().await.unwrap();
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn isolated_node_logs_its_seed_addresses_once_per_hour() {
     capture_log();
-    let world = devts_sim::World::new(1);
-    let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
         let node =
             ledger(&runtime, "127.0.0.1:9,nobody:9").node_id(NodeId::new(0xA10E).unwrap()).await.unwrap();
         runtime.sleep(Duration::from_secs(3700)).await;
@@ -428,16 +413,14 @@ fn isolated_node_logs_its_seed_addresses_once_per_hour() {
         assert!(lines[1].contains("nobody:9 (does not resolve: "), "{lines:?}");
         node.stop().await.unwrap();
     });
-    outcome.unwrap();
 }
 
 /// Covers a handler that fails for every event, and a metrics scraper that connects to the cluster port.
 #[test]
 fn repeated_problems_are_logged_once_per_hour() {
     capture_log();
-    let world = devts_sim::World::new(1);
-    let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
         let app =
             devts::closures::app("failing").state(()).on(async |_: State<()>, Note(number): Note, _: Cx| {
                 Err::<(), _>(devts::Error::msg(format!("no account {number}")))
@@ -451,7 +434,6 @@ fn repeated_problems_are_logged_once_per_hour() {
         }
         node.stop().await.unwrap();
     });
-    outcome.unwrap();
     let lines = LINES.lock().unwrap().clone();
     let with = |text: &str| -> Vec<String> {
         lines.iter().filter(|line| line.contains("node n64017: ") && line.contains(text)).cloned().collect()
@@ -475,9 +457,8 @@ fn each_error_in_a_key_or_certificate_file_is_logged_once() {
     files.write("ca.pem", authority.pem());
     files.write_node(authority.sign(&pki::node(&[])));
     files.write("cluster.keys", devts::security::Keyring::generate().unwrap());
-    let world = devts_sim::World::new(1);
-    let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
         let keys = devts::security::Keyring::from_file(files.path("cluster.keys")).unwrap();
         let keyed = ledger(&runtime, ()).security(keys).await.unwrap();
         let certified = ledger(&runtime, ()).security(files.load().unwrap()).await.unwrap();
@@ -493,7 +474,6 @@ fn each_error_in_a_key_or_certificate_file_is_logged_once() {
         keyed.stop().await.unwrap();
         certified.stop().await.unwrap();
     });
-    outcome.unwrap();
     let lines = LINES.lock().unwrap().clone();
     for mistake in [
         "there is no key in it",
@@ -511,16 +491,10 @@ fn each_error_in_a_key_or_certificate_file_is_logged_once() {
 struct Exhausted(Arc<dyn Transport>);
 
 impl Transport for Exhausted {
-    fn listen(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Listener>>> {
-        self.0.listen(address)
-    }
+    forward!(0: listen, resolve);
 
     fn connect(&self, _: SocketAddr) -> BoxFuture<io::Result<Box<dyn Stream>>> {
         Box::pin(async { Err(io::Error::from_raw_os_error(24)) })
-    }
-
-    fn resolve(&self, name: String) -> BoxFuture<io::Result<Vec<SocketAddr>>> {
-        self.0.resolve(name)
     }
 }
 
@@ -675,15 +649,14 @@ fn warnings_of(node: &Cluster, text: &str) -> usize {
 #[test]
 fn node_warns_if_it_starts_from_nothing_although_bootstrap_is_forbidden() {
     capture_log();
-    let world = devts_sim::World::new(71);
-    let [n1, n2] = ["n1", "n2"].map(|name| Arc::new(world.machine(name)) as common::ArcRuntime);
-    let start = async |runtime: &common::ArcRuntime, directory: &str, may_bootstrap: bool| {
-        let node = ledger(runtime, "n1:4000").bind(4000).data(directory).bootstrap(may_bootstrap);
-        let node = node.await.unwrap();
-        world.sleep(Duration::from_secs(1)).await;
-        (warnings_of(&node, "starting with an empty state"), node)
-    };
-    let outcome = world.block_on(async {
+    with_world(71, async |world| {
+        let [n1, n2] = ["n1", "n2"].map(|name| Arc::new(world.machine(name)) as common::ArcRuntime);
+        let start = async |runtime: &common::ArcRuntime, directory: &str, may_bootstrap: bool| {
+            let node = ledger(runtime, "n1:4000").bind(4000).data(directory).bootstrap(may_bootstrap);
+            let node = node.await.unwrap();
+            world.sleep(Duration::from_secs(1)).await;
+            (warnings_of(&node, "starting with an empty state"), node)
+        };
         let (warnings, first) = start(&n1, "kept", true).await;
         assert_eq!(warnings, 0, "this may be the first start");
         first.stop().await.unwrap();
@@ -694,15 +667,13 @@ fn node_warns_if_it_starts_from_nothing_although_bootstrap_is_forbidden() {
         common::stop([joiner, restarted]).await;
         assert_eq!(start(&n1, "lost", false).await.0, 1);
     });
-    outcome.unwrap();
 }
 
 #[test]
 #[ignore = "slow"]
 fn node_warns_if_it_has_too_many_replicas_to_query_them_for_their_latest_events() {
     capture_log();
-    let world = devts_sim::World::new(72);
-    let outcome = world.block_on(async {
+    with_world(72, async |world| {
         let mut nodes = Vec::new();
         for number in 1..=66 {
             let runtime: common::ArcRuntime = Arc::new(world.machine(&format!("n{number}")));
@@ -712,5 +683,4 @@ fn node_warns_if_it_has_too_many_replicas_to_query_them_for_their_latest_events(
         let warnings = |index: usize| warnings_of(&nodes[index], "starting without the latest events");
         assert_eq!([warnings(64), warnings(65)], [0, 1]);
     });
-    outcome.unwrap();
 }

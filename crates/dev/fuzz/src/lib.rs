@@ -9,7 +9,7 @@ pub mod fuzzed;
 pub mod plans;
 pub mod session;
 pub mod shape;
-#[path = "../../../devts-proto/tests/common/local_node/mod.rs"]
-pub mod local_node;
 #[path = "../../../devts-proto/tests/common/world/mod.rs"]
 pub mod world;
+
+pub use devts_fixtures::local_node;

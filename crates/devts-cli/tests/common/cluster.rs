@@ -1,6 +1,7 @@
 //! Helpers that run cluster members in the test process, and `devts` as a child process.
 
 use devts::{Builder, Cluster, Node, NodeHandle, NodeId};
+use devts_fixtures::nodes::Quiet;
 use devts_harness::{Child, run};
 use serde_json::Value;
 use std::net::SocketAddr;
@@ -8,12 +9,6 @@ use std::process::{Command, Output};
 use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 use tokio::runtime::Runtime;
-
-/// A member without handlers.
-pub(crate) struct Quiet;
-
-#[devts::node("quiet")]
-impl devts::Node for Quiet {}
 
 /// A node that runs on a dedicated runtime, so that a test can kill it.
 pub(crate) struct Member<N = Quiet> {

@@ -3,6 +3,4 @@
 #![allow(dead_code, reason = "each test target uses only some of these items")]
 
 pub(crate) mod cluster;
-#[path = "../../../devts-nodes/tests/common/counter.rs"]
-pub(crate) mod counter;
 pub(crate) mod stores;

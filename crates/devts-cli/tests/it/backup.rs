@@ -1,8 +1,8 @@
 //! Tests how `devts backup` writes its output file, its exit code, and how a backup passes through pipes.
 
-use crate::cluster::{Member, Quiet, command, failure, text};
-use crate::common::counter::Counter;
+use crate::cluster::{Member, command, failure, text};
 use crate::stores::store_node;
+use devts_fixtures::nodes::{Counter, Quiet};
 use devts_harness::Child;
 use devts_nodes::backup::Backup;
 use std::fs::{self, Permissions};

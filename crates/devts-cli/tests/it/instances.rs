@@ -1,7 +1,8 @@
 //! Tests the commands against instances whose nodes share one port.
 
-use crate::cluster::{Member, Quiet, Running, command, devts, failure, json, text};
+use crate::cluster::{Member, Running, command, devts, failure, json, text};
 use devts::{Builder, Event, Node, NodeHandle, NodeId, Process};
+use devts_fixtures::nodes::Quiet;
 use devts_nodes::Kv;
 use devts_nodes::store::{At, Machine, Store, StoreHandle};
 use serde::{Deserialize, Serialize};

@@ -1,9 +1,10 @@
 //! Tests for `devts members`, `devts why` and `devts stats`.
 
-use crate::cluster::{Member, Quiet, command, devts, failure, json, text};
+use crate::cluster::{Member, command, devts, failure, json, text};
 use devts::NodeId;
 use devts::security::Keyring;
 use devts::stats::PeerStats;
+use devts_fixtures::nodes::Quiet;
 use devts_harness::{free_port, run};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::time::Duration;

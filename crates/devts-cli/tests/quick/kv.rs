@@ -1,7 +1,8 @@
 //! Tests for `devts kv`.
 
-use crate::cluster::{Member, Quiet, Running, command, devts, failure, json, text};
+use crate::cluster::{Member, Running, command, devts, failure, json, text};
 use crate::stores::store_node;
+use devts_fixtures::nodes::Quiet;
 use devts_harness::Directory;
 use devts_harness::{Child, TIMEOUT, run_with};
 use devts_nodes::store::StoreHandle;

@@ -1,7 +1,8 @@
 //! Tests for `devts leases`, and for restoring the output of `devts backup`.
 
-use crate::cluster::{Member, Quiet, failure, json, text};
+use crate::cluster::{Member, failure, json, text};
 use crate::stores::store_node;
+use devts_fixtures::nodes::Quiet;
 use devts_harness::Directory;
 use devts_nodes::store::{Leases, Store, StoreHandle, leases};
 use std::time::{Duration, Instant};

@@ -4,30 +4,24 @@
 use devts::rt::{BoxFuture, Runtime};
 use devts::sim::{Fault, Machine, Shared, World};
 use devts::{Process, Result};
+use devts_fixtures::{HOUR, SECOND, finish_within, logs, try_with_world, wait_while};
 use devts_nodes::Services;
 use devts_nodes::store::status;
-use futures_util::future::{Either, join_all, select};
+use futures_util::future::join_all;
 use std::net::IpAddr;
-use std::pin::pin;
 use std::time::Duration;
 
-pub(crate) const SECOND: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(20);
 pub(crate) const NAME: &str = "shop.internal";
 const DNS_DELAY: Duration = Duration::from_millis(300);
 
 /// Runs a test in virtual time, on a platform without instances.
 pub(crate) fn with_fleet(seed: u64, test: impl AsyncFnOnce(&Fleet) -> Result) {
-    crate::logs::capture();
-    let world = World::new(seed);
-    let fleet = Fleet { world: world.clone(), machines: Shared::default(), listed: Shared::default() };
-    let limited = async {
-        match select(pin!(test(&fleet)), world.sleep(3600 * SECOND)).await {
-            Either::Left((result, _)) => result,
-            Either::Right(_) => panic!("the test did not finish in a virtual hour"),
-        }
-    };
-    world.block_on(limited).unwrap().unwrap();
+    logs::capture();
+    try_with_world(seed, async |world| {
+        let fleet = Fleet { world: world.clone(), machines: Shared::default(), listed: Shared::default() };
+        finish_within(world, HOUR, test(&fleet)).await
+    });
 }
 
 /// The variables of an instance.
@@ -143,9 +137,7 @@ impl Fleet {
     /// Returns whether the condition becomes true within `limit`.
     pub(crate) async fn within(&self, limit: Duration, holds: impl Fn() -> bool) -> bool {
         let deadline = self.world.now() + limit;
-        while !holds() && self.world.now() < deadline {
-            self.world.sleep(POLL).await;
-        }
+        wait_while(&self.world, POLL, || !holds() && self.world.now() < deadline).await;
         holds()
     }
 

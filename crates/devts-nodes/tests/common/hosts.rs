@@ -1,17 +1,12 @@
 //! Simulated instances that have only a store with queues.
 
-use crate::logs;
 use devts::Result;
-use devts::rt::Runtime;
 use devts::sim::{Fault, Machine, World};
+use devts_fixtures::store::hosts::start_among;
+use devts_fixtures::{SECOND, logs, try_with_world};
 use devts_nodes::queue::{Queue, Queues, QueuesHandle};
-use devts_nodes::store::Store;
 use futures_util::future::try_join_all;
 use std::time::Duration;
-
-pub(crate) const SECOND: Duration = Duration::from_secs(1);
-pub(crate) const MINUTE: Duration = Duration::from_secs(60);
-pub(crate) const HOUR: Duration = Duration::from_secs(3600);
 
 pub(crate) struct Hosts {
     pub(crate) world: World,
@@ -22,24 +17,21 @@ pub(crate) struct Hosts {
 /// Runs a test in virtual time. Up to three of the instances vote, and the others join after them.
 pub(crate) fn with_instances(count: usize, test: impl AsyncFnOnce(&Hosts) -> Result) {
     logs::capture();
-    let world = World::new(1);
-    let machines: Vec<Machine> = (1..=count).map(|number| world.machine(&format!("n{number}"))).collect();
-    let voters = count.min(3);
-    let run = async {
+    try_with_world(1, async |world| {
+        let machines: Vec<Machine> = (1..=count).map(|number| world.machine(&format!("n{number}"))).collect();
+        let voters = count.min(3);
         let mut queues = try_join_all(machines[..voters].iter().map(|host| start(host, voters))).await?;
         queues[0].stats().await?;
         for host in &machines[voters..] {
             queues.push(start(host, voters).await?);
         }
         test(&Hosts { world: world.clone(), machines: machines.clone(), queues }).await
-    };
-    world.block_on(run).unwrap().unwrap();
+    });
 }
 
 async fn start(host: &Machine, voters: usize) -> Result<QueuesHandle> {
-    let store = Store::on(Runtime::disk(host, "store".as_ref())?).machine::<Queues>();
     let seeds = (voters > 1).then_some("n1:4000,n2:4000,n3:4000");
-    Ok(devts::join(seeds, store).expect(voters).bind(4000).runtime(host.clone()).await?.into())
+    Ok(start_among::<Queues>(host, seeds, voters).await?.into())
 }
 
 impl Hosts {

@@ -2,14 +2,11 @@
 
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Builder, Node, Process, Result};
+use devts_fixtures::{HOUR, SECOND, finish_within, logs};
 use devts_nodes::Services;
 use devts_nodes::streams::{Entry, Retention, StreamItem, Streams, Subscription};
-use futures_util::future::{Either, select};
 use serde::de::DeserializeOwned;
-use std::pin::pin;
 use std::time::Duration;
-
-pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
 /// The last node of each instance. It gives a test access to the others.
 #[derive(Clone)]
@@ -53,17 +50,14 @@ impl Instances {
     ) where
         F: Future<Output = Result<Builder<Web>>> + Send + 'static,
     {
-        crate::logs::capture();
+        logs::capture();
         let world = World::new(seed);
         let instances = Instances(SimCluster::of_processes(&world, count, move |process, _| start(process)));
-        let test = pin!(async {
+        let test = async {
             instances.start(0..count).await?;
             test(&instances).await
-        });
-        match world.block_on(async { select(test, world.sleep(3600 * SECOND)).await }).unwrap() {
-            Either::Left((result, _)) => result.unwrap_or_else(|error| panic!("{error:?}")),
-            Either::Right(_) => panic!("the test did not finish in a virtual hour"),
-        }
+        };
+        world.block_on(finish_within(&world, HOUR, test)).unwrap().unwrap();
     }
 
     /// Starts instances, and waits until they are ready.

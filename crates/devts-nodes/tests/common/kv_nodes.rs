@@ -1,12 +1,11 @@
 //! Three simulated `Kv` nodes whose wall clocks are a day apart.
 
+use devts::Result;
 use devts::sim::{Fault, MachineId, SimCluster, World};
-use devts::{Config, Result};
+use devts_fixtures::{Operate, SECOND, try_with_world, with_history};
 use devts_nodes::{Kv, KvHandle};
 use std::time::Duration;
 
-pub(crate) const SECOND: Duration = Duration::from_secs(1);
-pub(crate) const MINUTE: Duration = Duration::from_secs(60);
 /// The node whose wall clock is a day ahead.
 pub(crate) const AHEAD: usize = 0;
 /// The node whose wall clock is right.
@@ -23,21 +22,16 @@ pub(crate) struct Three {
 
 impl Three {
     pub(crate) fn run<F: Future<Output = Result>>(test: impl FnOnce(Three) -> F) {
-        let world = World::new(1);
-        let mut config = Config::lan();
-        config.engine.history = HISTORY;
-        let cluster = SimCluster::new(&world, 3, move |place| {
-            devts::join(place.seeds(), Kv::default()).config(config.clone()).expect(3).data("kv")
-        });
-        let ran = world.block_on(async {
+        try_with_world(1, async |world| {
+            let cluster = SimCluster::new(world, 3, move |place| {
+                devts::join(place.seeds(), Kv::default()).config(with_history(HISTORY)).expect(3).data("kv")
+            });
             for (node, by_ms) in [(0, 86_400_000), (2, -86_400_000)] {
                 cluster.apply(&Fault::WallJump { node: MachineId(node), by_ms })?;
             }
-            (0..3).try_for_each(|node| cluster.start(node))?;
-            world.sleep(5 * SECOND).await;
+            cluster.start_together(0..3, 5 * SECOND).await;
             test(Three { world: world.clone(), cluster }).await
         });
-        ran.unwrap().unwrap_or_else(|error| panic!("{error:?}"));
     }
 
     pub(crate) fn kv(&self, node: usize) -> KvHandle {
@@ -58,8 +52,7 @@ impl Three {
     pub(crate) async fn restart_all(&self, downtime: Duration) -> Result {
         (0..3).try_for_each(|node| self.cluster.apply(&Fault::power_off(MachineId(node))))?;
         self.world.sleep(downtime).await;
-        (0..3).try_for_each(|node| self.cluster.start(node))?;
-        self.world.sleep(10 * SECOND).await;
+        self.cluster.start_together(0..3, 10 * SECOND).await;
         Ok(())
     }
 

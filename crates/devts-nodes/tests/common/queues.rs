@@ -1,13 +1,11 @@
 //! Three simulated instances with job queues.
 
-use super::workload::completes_within;
 use devts::sim::{Run, Sim, seeds};
 use devts::{Cluster, Result};
+use devts_fixtures::SECOND;
+use devts_fixtures::store::workload::completes_within;
 use devts_nodes::queue::{Queue, QueueStats, Queues, QueuesHandle};
 use devts_nodes::store::{Store, status};
-use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 pub(crate) type Instances = Run<Store<Queues>>;
 

@@ -3,6 +3,7 @@
 use super::kv_nodes::Three;
 use devts::Result;
 use devts_nodes::sessions::SessionStore;
+use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
 use tower_sessions::session::Id;
@@ -12,6 +13,13 @@ pub(crate) const TTL: Duration = Duration::from_secs(100);
 
 pub(crate) fn sliding(ttl: Duration) -> Option<Expiry> {
     Some(Expiry::OnInactivity(ttl.try_into().unwrap()))
+}
+
+/// Stores the first value of a new session, and returns its id.
+pub(crate) async fn save_new(session: Session, key: &str, value: impl Serialize) -> Result<Id> {
+    session.insert(key, value).await?;
+    session.save().await?;
+    Ok(session.id().unwrap())
 }
 
 impl Three {
@@ -27,10 +35,7 @@ impl Three {
     }
 
     pub(crate) async fn log_in(&self, node: usize) -> Result<Id> {
-        let session = Session::new(None, Arc::new(self.store(node)), sliding(TTL));
-        session.insert("user", "Ada").await?;
-        session.save().await?;
-        Ok(session.id().unwrap())
+        save_new(Session::new(None, Arc::new(self.store(node)), sliding(TTL)), "user", "Ada").await
     }
 
     pub(crate) async fn user(&self, node: usize, id: Id) -> Result<Option<String>> {

@@ -2,20 +2,16 @@
 
 use devts::sim::{Fault, Machine, World};
 use devts::{Config, Node, NodeHandle, Result};
+use devts_fixtures::nodes::Operator;
+use devts_fixtures::timeout;
 use devts_nodes::backup::Backups;
 use devts_nodes::{Kv, KvHandle};
-use futures_util::future::{Either, select};
 use std::pin::pin;
 use std::time::Duration;
 
 const LATENCY: Duration = Duration::from_millis(50);
 /// Long enough for both ends to declare each other failed.
 const OUTAGE: Duration = Duration::from_secs(12);
-
-struct Operator;
-
-#[devts::node("operator")]
-impl Node for Operator {}
 
 /// Counts its restores, so that a repeated install shows.
 struct Text {
@@ -69,19 +65,14 @@ impl Link {
     async fn cut_during<T>(&self, work: impl Future<Output = T>) -> Result<(T, bool)> {
         let from = || self.operator.id().into();
         let to = || self.server.id().into();
-        let jitter = Duration::ZERO;
-        let slow = Fault::Slow { from: from(), to: to(), both: true, latency: LATENCY, jitter, rate: None };
-        self.world.apply(&slow)?;
+        self.world.apply(&Fault::slow(self.operator.id(), self.server.id(), LATENCY))?;
         let mut work = pin!(work);
-        if let Either::Left((result, _)) = select(&mut work, self.world.sleep(self.cut_after)).await {
+        if let Some(result) = timeout(&self.world, self.cut_after, &mut work).await {
             return Ok((result, false));
         }
         self.world.apply(&Fault::Cut { from: from(), to: to(), both: true })?;
         self.world.apply(&Fault::Reset { from: from(), to: to() })?;
-        let result = match select(&mut work, self.world.sleep(OUTAGE)).await {
-            Either::Left((result, _)) => Some(result),
-            Either::Right(_) => None,
-        };
+        let result = timeout(&self.world, OUTAGE, &mut work).await;
         self.world.apply(&Fault::Heal)?;
         match result {
             Some(result) => Ok((result, true)),

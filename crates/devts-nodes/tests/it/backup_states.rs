@@ -2,12 +2,11 @@
 
 use devts::sim::{Fault, MachineId, Shared, SimCluster, World};
 use devts::{Config, Event, Node, NodeHandle, Result};
+use devts_fixtures::SECOND;
 use devts_nodes::backup::{Backup, BackupError, Backups};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize, Event)]
 #[event("words.add")]

@@ -1,15 +1,12 @@
 //! Tests of backing up and restoring all that `Services` stores, on simulated instances.
 
-use crate::logs;
-use crate::store_hosts::SECOND;
 use devts::rt::Runtime;
 use devts::sim::{Fault, Shared, SimCluster, World};
 use devts::{Node, Result};
+use devts_fixtures::{SECOND, finish_within, logs, try_with_world, wait_while};
 use devts_nodes::Services;
 use devts_nodes::backup::{Backup, BackupError};
 use devts_nodes::store::{RemoteStore, Store, StoreHandle};
-use futures_util::future::{Either, select};
-use std::pin::pin;
 
 /// The user's own node, which gives the test access to an instance.
 struct App(Services, StoreHandle);
@@ -25,9 +22,7 @@ impl Service {
         for at in (0..self.0.len()).filter(|at| self.0.node(*at).is_none()) {
             self.0.start(at)?;
         }
-        while self.0.running().len() < self.0.len() {
-            self.0.world().sleep(SECOND / 10).await;
-        }
+        wait_while(self.0.world(), SECOND / 10, || self.0.running().len() < self.0.len()).await;
         Ok(())
     }
 
@@ -68,21 +63,16 @@ impl Service {
 
 /// Runs a test on instances with `Services`, a second store and a node of the user's own.
 fn with_service(instances: usize, test: impl AsyncFnOnce(&World, &Service) -> Result) {
-    let world = World::new(1);
-    let service = Service(SimCluster::of_processes(&world, instances, async |process, _| {
-        let services = Services::start(&process).await?;
-        let settings = process.join(Store::on(process.disk("settings")?)).await?;
-        Ok(process.join(App(services, settings.into())))
-    }));
-    let run = async {
+    try_with_world(1, async |world| {
+        let service = Service(SimCluster::of_processes(world, instances, async |process, _| {
+            let services = Services::start(&process).await?;
+            let settings = process.join(Store::on(process.disk("settings")?)).await?;
+            Ok(process.join(App(services, settings.into())))
+        }));
         logs::capture();
         service.start().await?;
-        match select(pin!(test(&world, &service)), pin!(world.sleep(600 * SECOND))).await {
-            Either::Left((result, _)) => result,
-            Either::Right(_) => panic!("the test did not finish in ten virtual minutes"),
-        }
-    };
-    world.block_on(run).unwrap().unwrap();
+        finish_within(world, 600 * SECOND, test(world, &service)).await
+    });
 }
 
 #[test]

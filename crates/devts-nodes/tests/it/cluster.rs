@@ -4,6 +4,7 @@ use devts::rt::Runtime;
 use devts::settings::Profile;
 use devts::sim::World;
 use devts::{Config, NodeHandle, Result, Smol, Tokio};
+use devts_fixtures::nodes::Quiet;
 use devts_nodes::{
     Change, FeedItem, Kv, KvConfig, KvError, KvHandle, KvInfo, Limits, Notice, RemoteKv, WriteError,
 };
@@ -257,11 +258,6 @@ async fn many_large_values_from_two_nodes_all_arrive(runtimes: Runtimes) -> Resu
     one.node().stop().await?;
     Ok(two.node().stop().await?)
 }
-
-struct Quiet;
-
-#[devts::node("quiet")]
-impl devts::Node for Quiet {}
 
 /// A guest writes more than fits into the outgoing buffer of the node that it uses.
 async fn remote_writes_wait_for_buffer_capacity(runtimes: Runtimes) -> Result {

@@ -1,22 +1,17 @@
 //! Tests that the writers of one `Kv` node take turns while its replica is slower than they are.
 
-use crate::common::load::{Outcome, offer};
-use devts::sim::{Fault, World};
-use devts::{Config, Node, Result};
+use devts::{Config, Result};
+use devts_fixtures::load::{Outcome, offer};
+use devts_fixtures::nodes::Script;
+use devts_fixtures::{SECOND, slow_one_way, try_with_world};
 use devts_nodes::{Kv, KvHandle, RemoteKv};
 use futures_util::future::{join_all, select};
 use std::pin::pin;
 use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
 const VALUE_BYTES: usize = 128 << 10;
 /// The values per second that the link to the replica carries.
 const CAPACITY: u64 = 25;
-
-struct Client;
-
-#[devts::node("client")]
-impl Node for Client {}
 
 enum Writer {
     Local(KvHandle),
@@ -46,8 +41,7 @@ impl Writer {
 /// Returns the longest time of a small write beside an import. `choose` gets the node's own writer and two
 /// clients, and returns the importer and the other writer.
 fn slowest_write_beside_import(choose: fn([Writer; 3]) -> [Writer; 2]) -> Duration {
-    let world = World::new(1);
-    let scenario = async {
+    try_with_world(1, async |world| {
         let mut config = Config::lan();
         config.outgoing = 64 << 10;
         config.engine.history = 1 << 20;
@@ -55,29 +49,21 @@ fn slowest_write_beside_import(choose: fn([Writer; 3]) -> [Writer; 2]) -> Durati
         let node = devts::join((), Kv::default()).config(config.clone()).runtime(one.clone()).await?;
         devts::join(node.address(), Kv::default()).config(config).runtime(two.clone()).await?;
         let connect = async |name| -> Result<Writer> {
-            let client = devts::join(node.address(), Client).runtime(world.machine(name)).guest().await?;
+            let client = devts::join(node.address(), Script).runtime(world.machine(name)).guest().await?;
             Ok(Writer::Remote(RemoteKv::new(&client, node.id())))
         };
         let writers = [Writer::Local(node.clone().into()), connect("n3").await?, connect("n4").await?];
         let [importer, other] = choose(writers);
-        world.apply(&Fault::Slow {
-            from: one.id().into(),
-            to: two.id().into(),
-            both: false,
-            latency: SECOND / 1000,
-            jitter: Duration::ZERO,
-            rate: Some(CAPACITY * VALUE_BYTES as u64),
-        })?;
+        world.apply(&slow_one_way(one.id(), two.id(), SECOND / 1000, Some(CAPACITY * VALUE_BYTES as u64)))?;
         let mut slowest = Duration::MAX;
         let few = async {
             world.sleep(2 * SECOND).await;
-            slowest = offer(&world, &[(4, 3)], async |_| other.put("small", 100).await).await.slowest_from(0);
+            slowest = offer(world, &[(4, 3)], async |_| other.put("small", 100).await).await.slowest_from(0);
         };
         let import = node.with_timeout(30 * SECOND, importer.import());
         select(pin!(few), pin!(import)).await;
         Result::Ok(slowest)
-    };
-    world.block_on(scenario).unwrap().unwrap()
+    })
 }
 
 #[test]

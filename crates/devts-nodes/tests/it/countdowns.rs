@@ -1,37 +1,32 @@
 //! Tests that TTLs keep counting down across deployments, crashes, merges and upgrades, in virtual time.
 
 use devts::sim::{Fault, MachineId, SimCluster, World};
-use devts::{Config, Node, Result};
+use devts::{Node, Result};
+use devts_fixtures::{Operate, SECOND, try_with_world, with_history};
 use devts_nodes::{Kv, KvHandle, KvMap, Snapshot, Write, Written};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
 const TTL: Duration = Duration::from_secs(300);
 const SEEDS: [&str; 3] = ["n1:4000", "n2:4000", "n3:4000"];
 
 /// Runs a test on three nodes whose wall clocks are ten minutes apart.
 fn run(has_disks: bool, test: impl AsyncFnOnce(&World, &SimCluster<Kv>) -> Result) {
-    let world = World::new(1);
-    let mut config = Config::lan();
-    config.engine.history = 1 << 20;
-    let cluster = SimCluster::new(&world, 3, move |_| {
-        let joining = devts::join(SEEDS, Kv::default()).config(config.clone()).expect(3);
-        if has_disks { joining.data("kv") } else { joining }
-    });
-    let ran = world.block_on(async {
+    try_with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 3, move |_| {
+            let joining = devts::join(SEEDS, Kv::default()).config(with_history(1 << 20)).expect(3);
+            if has_disks { joining.data("kv") } else { joining }
+        });
         for (node, by_ms) in [(0, 600_000), (2, -600_000)] {
             cluster.apply(&Fault::WallJump { node: MachineId(node), by_ms })?;
         }
-        (0..3).try_for_each(|node| cluster.start(node))?;
-        world.sleep(5 * SECOND).await;
-        test(&world, &cluster).await
+        cluster.start_together(0..3, 5 * SECOND).await;
+        test(world, &cluster).await
     });
-    ran.unwrap().unwrap();
 }
 
 fn kv(cluster: &SimCluster<Kv>, node: usize) -> KvHandle {
-    cluster.node(node).expect("the node is running").into()
+    cluster.handle(node).into()
 }
 
 /// Stops or kills a node.
@@ -44,8 +39,7 @@ async fn take_down(cluster: &SimCluster<Kv>, node: usize, is_graceful: bool) -> 
 
 async fn replace(cluster: &SimCluster<Kv>, node: usize, is_graceful: bool) -> Result {
     take_down(cluster, node, is_graceful).await?;
-    cluster.start(node)?;
-    cluster.world().sleep(15 * SECOND).await;
+    cluster.start_and_wait(node, 15 * SECOND).await;
     Ok(())
 }
 
@@ -91,8 +85,7 @@ fn a_node_that_restarts_with_a_wrong_clock_expires_nothing_early() {
             kv(cluster, 0).put("session", "Ada").ttl(TTL).everywhere().await?;
             take_down(cluster, 0, is_graceful).await?;
             cluster.apply(&Fault::WallJump { node: MachineId(0), by_ms })?;
-            cluster.start(0)?;
-            world.sleep(15 * SECOND).await;
+            cluster.start_and_wait(0, 15 * SECOND).await;
             replace(cluster, 1, true).await?;
             replace(cluster, 2, true).await?;
             assert_expiry(world, &all(cluster), 1, deadline).await
@@ -110,8 +103,7 @@ fn one_wrong_clock_expires_nothing_early_after_a_full_restart() {
             take_down(cluster, node, true).await?;
         }
         cluster.apply(&Fault::WallJump { node: MachineId(2), by_ms: 3_600_000 })?;
-        (0..3).try_for_each(|node| cluster.start(node))?;
-        world.sleep(60 * SECOND).await;
+        cluster.start_together(0..3, 60 * SECOND).await;
         assert_expiry(world, &all(cluster), 1, deadline).await
     });
 }
@@ -126,8 +118,7 @@ fn remaining_ttl_survives_a_full_restart_despite_a_skewed_writer() {
             take_down(cluster, node, true).await?;
         }
         world.sleep(100 * SECOND).await;
-        (0..2).try_for_each(|node| cluster.start(node))?;
-        world.sleep(60 * SECOND).await;
+        cluster.start_together(0..2, 60 * SECOND).await;
         assert_expiry(world, &[kv(cluster, 0), kv(cluster, 1)], 1, deadline).await
     });
 }
@@ -161,8 +152,7 @@ fn write_replayed_from_disk_does_not_restart_its_ttl() {
         take_down(cluster, 2, false).await?;
         world.sleep(TTL + 10 * SECOND).await;
         cluster.apply(&Fault::Heal)?;
-        cluster.start(2)?;
-        world.sleep(20 * SECOND).await;
+        cluster.start_and_wait(2, 20 * SECOND).await;
         for node in all(cluster) {
             assert_eq!(node.get("session").await?, None);
         }
@@ -212,8 +202,7 @@ impl Node for KvWithoutCountdowns {
 /// After a snapshot without countdowns, the timestamp of the entry gives its deadline.
 #[test]
 fn snapshots_are_exchanged_with_a_release_without_countdowns() {
-    let world = World::new(1);
-    let ran = world.block_on(async {
+    try_with_world(1, async |world| {
         let first = KvHandle::from(devts::join((), Kv::default()).runtime(world.machine("a")).await?);
         let deadline = world.now() + TTL;
         first.put("session", "Ada").ttl(TTL).await?;
@@ -230,9 +219,8 @@ fn snapshots_are_exchanged_with_a_release_without_countdowns() {
             let next = devts::join(new.address(), Kv::default()).runtime(world.machine(name)).await?;
             std::mem::replace(&mut new, next).stop().await?;
         }
-        assert_expiry(&world, &[new.into()], 1, deadline).await
+        assert_expiry(world, &[new.into()], 1, deadline).await
     });
-    ran.unwrap().unwrap();
 }
 
 #[test]
@@ -246,11 +234,9 @@ fn the_encoding_of_countdowns_stays_readable() {
         &[0, 0, 0, 0, 0, 0xa1, 0x9c, 0x01], // 10 s remain, measured
     ];
     let donor = KvWithoutCountdowns(postcard::from_bytes(&state.concat()).unwrap());
-    let world = World::new(1);
-    let ran = world.block_on(async {
+    try_with_world(1, async |world| {
         let donor = devts::join((), donor).runtime(world.machine("a")).await?;
         let joiner = devts::join(donor.address(), Kv::default()).runtime(world.machine("b")).await?;
-        assert_expiry(&world, &[joiner.into()], 1, world.now() + 10 * SECOND).await
+        assert_expiry(world, &[joiner.into()], 1, world.now() + 10 * SECOND).await
     });
-    ran.unwrap().unwrap();
 }

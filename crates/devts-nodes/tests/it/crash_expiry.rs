@@ -2,10 +2,10 @@
 
 use devts::Result;
 use devts::sim::{Fault, MachineId, SimCluster, World};
+use devts_fixtures::{Operate, SECOND, try_with_world};
 use devts_nodes::{Kv, KvHandle};
 use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
 const TTL: Duration = Duration::from_secs(60);
 const HOUR_MS: i64 = 3_600_000;
 
@@ -18,20 +18,18 @@ struct Nodes {
 impl Nodes {
     /// Runs a test on one node for each offset of a wall clock.
     fn run(offsets_ms: &[i64], test: impl AsyncFnOnce(&Nodes) -> Result) {
-        let world = World::new(1);
-        let len = offsets_ms.len();
-        let cluster = SimCluster::new(&world, len, move |place| {
-            devts::join(place.seeds(), Kv::default()).expect(len).data("kv")
-        });
-        let nodes = Nodes { world: world.clone(), cluster, len };
-        let ran = world.block_on(async {
+        try_with_world(1, async |world| {
+            let len = offsets_ms.len();
+            let cluster = SimCluster::new(world, len, move |place| {
+                devts::join(place.seeds(), Kv::default()).expect(len).data("kv")
+            });
+            let nodes = Nodes { world: world.clone(), cluster, len };
             for (node, by_ms) in offsets_ms.iter().enumerate().filter(|(_, by_ms)| **by_ms != 0) {
                 nodes.set_clock(node, *by_ms)?;
             }
             nodes.start(0..len).await?;
             test(&nodes).await
         });
-        ran.unwrap().unwrap();
     }
 
     fn kv(&self, node: usize) -> KvHandle {
@@ -45,8 +43,7 @@ impl Nodes {
     /// Starts the nodes two seconds apart.
     async fn start(&self, nodes: impl IntoIterator<Item = usize>) -> Result {
         for node in nodes {
-            self.cluster.start(node)?;
-            self.world.sleep(2 * SECOND).await;
+            self.cluster.start_and_wait(node, 2 * SECOND).await;
         }
         self.world.sleep(3 * SECOND).await;
         Ok(())

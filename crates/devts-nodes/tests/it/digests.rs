@@ -1,29 +1,14 @@
 //! The digest that a `Kv` publishes is readable by all members, and is not a membership change.
 
 use devts::membership::{MembershipEvent, PeerEvent};
-use devts::sim::World;
-use devts::{Context, Node, Result};
+use devts_fixtures::nodes::Observer;
+use devts_fixtures::{SECOND, try_with_world};
 use devts_nodes::{Kv, KvHandle, KvInfo};
 use futures_util::FutureExt;
-use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
-
-/// Counts the calls of its `peer` hook.
-#[derive(Default)]
-struct Observer(u32);
-
-#[devts::node("observer")]
-impl Node for Observer {
-    async fn peer(&mut self, _: PeerEvent, _: &mut Context<Self>) {
-        self.0 += 1;
-    }
-}
 
 #[test]
 fn writes_update_the_digest_without_a_membership_event() {
-    let world = World::new(1);
-    let ran = world.block_on(async {
+    try_with_world(1, async |world| {
         let writer = devts::join((), Kv::default()).runtime(world.machine("a")).await?;
         let replica = devts::join(writer.address(), Kv::default()).runtime(world.machine("b")).await?;
         let observer = devts::join(writer.address(), Observer::default()).runtime(world.machine("c")).await?;
@@ -58,7 +43,6 @@ fn writes_update_the_digest_without_a_membership_event() {
             matches!(change, Some(MembershipEvent::Changed { event: PeerEvent::Updated(_), version: next }) if next == version + 1),
             "any other info is reported, with the next version: {change:?}"
         );
-        Result::Ok(())
+        Ok(())
     });
-    ran.unwrap().unwrap();
 }

@@ -2,23 +2,19 @@
 
 use devts::Result;
 use devts::sim::{Fault, MachineId, Nodes, SimCluster, World};
+use devts_fixtures::{Operate, SECOND, slow_one_way, try_with_world};
 use devts_nodes::{Kv, KvError, KvHandle};
 use futures_util::future::{Either, join, join_all, select, try_join_all};
 use std::pin::pin;
 use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
-
 fn run<F: Future<Output = Result>>(test: impl Fn(World, SimCluster<Kv>) -> F) {
     for seed in 0..5 {
-        let world = World::new(seed);
-        let cluster = SimCluster::new(&world, 3, |place| devts::join(place.seeds(), Kv::default()));
-        let ran = world.block_on(async {
-            (0..3).try_for_each(|node| cluster.start(node))?;
-            world.sleep(5 * SECOND).await;
+        try_with_world(seed, async |world| {
+            let cluster = SimCluster::new(world, 3, |place| devts::join(place.seeds(), Kv::default()));
+            cluster.start_together(0..3, 5 * SECOND).await;
             test(world.clone(), cluster).await
         });
-        ran.unwrap().unwrap_or_else(|error| panic!("seed {seed}: {error:?}"));
     }
 }
 
@@ -80,8 +76,7 @@ fn unconfirmed_write_names_the_slow_nodes_and_still_reaches_them() {
 fn set_latency(cluster: &SimCluster<Kv>, latency: Duration) -> Result {
     for node in (0..3).map(MachineId) {
         let from = Nodes::from(node);
-        let to = from.others(3);
-        cluster.apply(&Fault::Slow { from, to, both: false, latency, jitter: Duration::ZERO, rate: None })?;
+        cluster.apply(&slow_one_way(&from, from.others(3), latency, None))?;
     }
     Ok(())
 }
@@ -178,17 +173,7 @@ fn batch_is_confirmed_only_when_all_of_its_keys_have_arrived() {
     run(async |world, cluster| {
         let nodes = nodes(&cluster);
         // The request overtakes the batch, which is queued behind a large event.
-        let to = MachineId(2).into();
-        let rate = Some(200_000);
-        let from = MachineId(0).into();
-        cluster.apply(&Fault::Slow {
-            from,
-            to,
-            both: false,
-            latency: SECOND / 10,
-            jitter: Duration::ZERO,
-            rate,
-        })?;
+        cluster.apply(&slow_one_way(MachineId(0), MachineId(2), SECOND / 10, Some(200_000)))?;
         nodes[0].put("large", vec![0; 600_000]).await?;
         let batch = async {
             nodes[0].put_all([("a", "batch"), ("b", "batch")]).everywhere().await?;
@@ -210,16 +195,7 @@ fn batch_is_confirmed_only_when_all_of_its_keys_have_arrived() {
 fn call_that_writes_nothing_does_not_delay_other_writes() {
     run(async |world, cluster| {
         let nodes = nodes(&cluster);
-        let from = MachineId(1).into();
-        let to = MachineId(2).into();
-        cluster.apply(&Fault::Slow {
-            from,
-            to,
-            both: false,
-            latency: SECOND,
-            jitter: Duration::ZERO,
-            rate: None,
-        })?;
+        cluster.apply(&slow_one_way(MachineId(1), MachineId(2), SECOND, None))?;
         let started = world.now();
         nodes[1].put("taken", "v").await?;
         world.sleep(SECOND / 10).await;
@@ -241,17 +217,15 @@ fn call_that_writes_nothing_does_not_delay_other_writes() {
 /// Each write fits into a message, but the request for a whole round does not.
 #[test]
 fn round_that_exceeds_the_message_size_is_confirmed_write_by_write() {
-    let world = World::new(1);
-    let mut config = devts::Config::lan();
-    config.engine.max_message = 64 << 10;
-    let ran = world.block_on(async {
+    try_with_world(1, async |world| {
+        let mut config = devts::Config::lan();
+        config.engine.max_message = 64 << 10;
         let writer = devts::join((), Kv::default()).config(config).runtime(world.machine("a")).await?;
         let reader = devts::join(writer.address(), Kv::default()).runtime(world.machine("b")).await?;
         world.sleep(SECOND).await;
         let writer = KvHandle::from(writer);
         try_join_all((0..200).map(|key| writer.put(format!("{key:1000}"), "v").everywhere())).await?;
         assert_eq!(KvHandle::from(reader).scan("").await?.len(), 200);
-        Result::Ok(())
+        Ok(())
     });
-    ran.unwrap().unwrap();
 }

@@ -1,7 +1,8 @@
 //! A `Kv` responds to the request with which 0.1.5 confirms a write by its key.
 
-use devts::sim::World;
-use devts::{Event, Node, Result};
+use devts::Event;
+use devts_fixtures::nodes::Quiet;
+use devts_fixtures::try_with_world;
 use devts_nodes::{Kv, KvHandle, Version};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -13,15 +14,9 @@ struct Has {
     version: Version,
 }
 
-struct Quiet;
-
-#[devts::node("quiet")]
-impl Node for Quiet {}
-
 #[test]
 fn requests_of_0_1_5_confirm_only_applied_writes() {
-    let world = World::new(1);
-    let ran = world.block_on(async {
+    try_with_world(1, async |world| {
         let node = devts::join((), Kv::default()).runtime(world.machine("a")).await?;
         let old = devts::join(node.address(), Quiet).runtime(world.machine("b")).await?;
         world.sleep(Duration::from_secs(1)).await;
@@ -31,7 +26,6 @@ fn requests_of_0_1_5_confirm_only_applied_writes() {
             let response = old.request(node.id(), Has { key: key.into(), version });
             assert_eq!(response.await, Ok(is_applied));
         }
-        Result::Ok(())
+        Ok(())
     });
-    ran.unwrap().unwrap();
 }

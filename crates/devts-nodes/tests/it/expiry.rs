@@ -2,35 +2,29 @@
 
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Config, Result};
+use devts_fixtures::{MINUTE, Operate, SECOND, try_with_world};
 use devts_nodes::{Change, Feed, FeedItem, Kv, KvHandle};
 use futures_util::FutureExt;
 use futures_util::future::join;
-use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
-const MINUTE: Duration = Duration::from_secs(60);
 
 /// Runs a test on three nodes with data directories, whose wall clocks are offset by +10, 0 and -10 minutes.
 fn run<F: Future<Output = Result>>(test: impl Fn(World, SimCluster<Kv>) -> F) {
     for seed in 0..5 {
-        let world = World::new(seed);
-        let cluster = SimCluster::new(&world, 3, |place| {
-            devts::join(place.seeds(), Kv::default()).expect(3).data("kv")
-        });
-        let ran = world.block_on(async {
+        try_with_world(seed, async |world| {
+            let cluster = SimCluster::new(world, 3, |place| {
+                devts::join(place.seeds(), Kv::default()).expect(3).data("kv")
+            });
             for (node, by_ms) in [(0, 600_000), (2, -600_000)] {
                 cluster.apply(&Fault::WallJump { node: MachineId(node), by_ms })?;
             }
-            (0..3).try_for_each(|node| cluster.start(node))?;
-            world.sleep(5 * SECOND).await;
+            cluster.start_together(0..3, 5 * SECOND).await;
             test(world.clone(), cluster).await
         });
-        ran.unwrap().unwrap_or_else(|error| panic!("seed {seed}: {error:?}"));
     }
 }
 
 fn node(cluster: &SimCluster<Kv>, node: usize) -> KvHandle {
-    cluster.node(node).expect("the node is running").into()
+    cluster.handle(node).into()
 }
 
 /// Counts the running nodes that have a value for the key.
@@ -69,21 +63,19 @@ fn entry_expires_on_all_nodes_at_once_despite_clock_skew() {
 
 #[test]
 fn entries_expire_even_if_their_tombstones_exceed_one_message() {
-    let world = World::new(0);
-    let mut config = Config::lan();
-    config.engine.max_message = 64 << 10;
-    let cluster = SimCluster::new(&world, 1, move |_| devts::join((), Kv::default()).config(config.clone()));
-    let ran = world.block_on(async {
-        cluster.start(0)?;
-        world.sleep(SECOND).await;
+    try_with_world(0, async |world| {
+        let mut config = Config::lan();
+        config.engine.max_message = 64 << 10;
+        let cluster =
+            SimCluster::new(world, 1, move |_| devts::join((), Kv::default()).config(config.clone()));
+        cluster.start_and_wait(0, SECOND).await;
         for session in 0..1000 {
             node(&cluster, 0).put(format!("session/{session:040}"), "Ada").ttl(SECOND).await?;
         }
         world.sleep(10 * SECOND).await;
         assert_eq!(node(&cluster, 0).scan("").await?, []);
-        Result::Ok(())
+        Ok(())
     });
-    ran.unwrap().unwrap();
 }
 
 #[test]
@@ -168,8 +160,7 @@ fn restarted_node_does_not_resurrect_expired_entries() {
                 cluster.apply(&Fault::WallJump { node, by_ms: hours * 3_600_000 })?;
             }
             let (_, mut watched) = node(&cluster, 0).watch("").await?;
-            cluster.start(2)?;
-            world.sleep(10 * SECOND).await;
+            cluster.start_and_wait(2, 10 * SECOND).await;
             assert_eq!(cluster.running().len(), 3);
             assert_eq!((count_replicas_with(&cluster, "session").await?, changes(&mut watched)), (0, vec![]));
             Ok(())
@@ -188,8 +179,7 @@ fn entries_expire_on_time_after_all_nodes_were_down() {
                 cluster.apply(&Fault::kill(MachineId(node)))?;
             }
             world.sleep(downtime).await;
-            (0..3).try_for_each(|node| cluster.start(node))?;
-            world.sleep(5 * SECOND).await;
+            cluster.start_together(0..3, 5 * SECOND).await;
             assert_eq!(count_replicas_with(&cluster, "session").await?, remaining);
             Ok(())
         });
@@ -198,11 +188,9 @@ fn entries_expire_on_time_after_all_nodes_were_down() {
 
 #[test]
 fn single_node_counts_its_downtime_towards_the_ttl() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 1, |_| devts::join((), Kv::default()).data("kv"));
-    let ran = world.block_on(async {
-        cluster.start(0)?;
-        world.sleep(SECOND).await;
+    try_with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 1, |_| devts::join((), Kv::default()).data("kv"));
+        cluster.start_and_wait(0, SECOND).await;
         for key in ["short", "touched"] {
             node(&cluster, 0).put(key, "").ttl(MINUTE).await?;
         }
@@ -211,14 +199,12 @@ fn single_node_counts_its_downtime_towards_the_ttl() {
         cluster.apply(&Fault::kill(MachineId(0)))?;
         for (pause, remaining) in [(50, 2), (20, 1), (30, 1), (30, 0)] {
             world.sleep(pause * SECOND).await;
-            cluster.start(0)?;
-            world.sleep(SECOND / 10).await;
+            cluster.start_and_wait(0, SECOND / 10).await;
             assert_eq!(node(&cluster, 0).scan("").await?.len(), remaining);
             cluster.apply(&Fault::kill(MachineId(0)))?;
         }
         Ok::<_, devts::Error>(())
     });
-    ran.unwrap().unwrap_or_else(|error| panic!("{error:?}"));
 }
 
 /// Every node that saw the original write is replaced before the TTL has passed.
@@ -228,11 +214,10 @@ fn entries_survive_a_rolling_update_and_still_expire() {
     run(async |world, cluster| {
         node(&cluster, 0).put("session", "Ada").ttl(5 * MINUTE).everywhere().await?;
         for number in 0..3 {
-            let old = cluster.node(number).expect("the node is running");
+            let old = cluster.handle(number);
             old.stop().await?;
             cluster.apply(&Fault::kill(MachineId(number)))?;
-            cluster.start(number)?;
-            world.sleep(30 * SECOND).await;
+            cluster.start_and_wait(number, 30 * SECOND).await;
         }
         assert_eq!(count_replicas_with(&cluster, "session").await?, 3);
         world.sleep(9 * MINUTE).await;

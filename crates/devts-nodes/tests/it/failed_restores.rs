@@ -1,10 +1,10 @@
 //! Tests that a restore of several parts either changes none of them, or says which ones are left.
 
-use crate::common::counter::Counter;
-use crate::instances::{Instances, SECOND, Web};
-use crate::logs;
+use crate::instances::{Instances, Web};
 use devts::sim::{Disk, Shared, SimCluster, World};
 use devts::{NodeHandle, Result};
+use devts_fixtures::nodes::Counter;
+use devts_fixtures::{SECOND, logs, wait_while};
 use devts_nodes::backup::{Backup, BackupError};
 use devts_nodes::store::{Store, StoreHandle};
 use devts_nodes::{KvConfig, Limits, Services};
@@ -108,9 +108,7 @@ fn disk(instances: &Instances, instance: usize) -> Disk {
 }
 
 async fn until(world: &World, has_happened: impl Fn() -> bool) {
-    while !has_happened() {
-        world.sleep(SECOND / 10_000).await;
-    }
+    wait_while(world, SECOND / 10_000, || !has_happened()).await;
 }
 
 fn has_file(instances: &Instances, instance: usize, part_of_name: &str) -> bool {

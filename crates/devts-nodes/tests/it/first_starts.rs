@@ -1,11 +1,11 @@
 //! Random first starts of `Services`. The random seed chooses the number of instances, their nodes, their
 //! start times and the latency between them.
 
-use crate::common::counter::Counter;
-use crate::from_seeds::from_seeds;
-use crate::instances::{Instances, SECOND, Web};
+use crate::instances::{Instances, Web};
 use devts::sim::{Fault, MachineId, Place, SimCluster, World};
 use devts::{Builder, Process, Result};
+use devts_fixtures::nodes::Counter;
+use devts_fixtures::{SECOND, from_seeds};
 use devts_nodes::Services;
 use std::time::Duration;
 

@@ -1,9 +1,11 @@
 //! Tests that an instance is ready only while it can serve sessions: not on a full disk, and not while it
 //! catches up after a partition.
 
-use crate::instances::{Instances, PROBE_INTERVAL, SECOND};
+use crate::instances::{Instances, PROBE_INTERVAL};
+use crate::session_requests::save_new;
 use devts::Result;
 use devts::sim::{Fault, MachineId, Nodes};
+use devts_fixtures::{MILLISECOND, SECOND, slow_link};
 use devts_nodes::Services;
 use devts_nodes::sessions::SessionStore;
 use std::sync::Arc;
@@ -19,10 +21,7 @@ fn session(services: &Services, id: Option<Id>) -> Session {
 }
 
 async fn log_in(services: &Services) -> Result<Id> {
-    let session = session(services, None);
-    session.insert("user", "Ada").await?;
-    session.save().await?;
-    Ok(session.id().unwrap())
+    save_new(session(services, None), "user", "Ada").await
 }
 
 /// Loads and saves a session as a request that changes nothing does, and returns its user.
@@ -52,16 +51,7 @@ impl Instances {
     fn limit_bandwidth(&self, instances: &[usize], bytes_per_second: usize) -> Result {
         let from = machines(instances);
         let to = from.others(self.cluster.len());
-        let rate = Some(bytes_per_second as u64);
-        let latency = Duration::from_millis(1);
-        Ok(self.cluster.apply(&Fault::Slow {
-            from,
-            to,
-            both: true,
-            latency,
-            jitter: Duration::ZERO,
-            rate,
-        })?)
+        Ok(self.cluster.apply(&slow_link(from, to, MILLISECOND, Some(bytes_per_second as u64)))?)
     }
 
     async fn cut_off(&self, instances: &[usize]) -> Result {

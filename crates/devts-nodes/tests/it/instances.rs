@@ -2,10 +2,10 @@
 
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Builder, Node, Process, Result};
+use devts_fixtures::SECOND;
 use devts_nodes::Services;
 use std::time::Duration;
 
-pub(crate) const SECOND: Duration = Duration::from_secs(1);
 /// How often a test samples the readiness of the instances.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 

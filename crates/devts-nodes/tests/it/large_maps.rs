@@ -1,30 +1,25 @@
 //! Tests that a `Kv` keeps serving requests while it works through a large map, in virtual time.
 
+use devts::Result;
 use devts::sim::{Fault, MachineId, SimCluster, World};
-use devts::{Config, Result};
+use devts_fixtures::{Operate, SECOND, try_with_world, with_history};
 use devts_nodes::{Kv, KvHandle, Limits, Quota};
 use futures_util::FutureExt;
 use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
 const TTL: Duration = Duration::from_secs(3600);
 /// More keys than two steps visit.
 const KEYS: usize = 9000;
 
 /// Runs a test on two nodes, whose event history is smaller than `KEYS` writes.
 fn run(test: impl AsyncFnOnce(&World, &SimCluster<Kv>, [KvHandle; 2]) -> Result) {
-    let world = World::new(1);
-    let mut config = Config::lan();
-    config.engine.history = 1 << 20;
-    let cluster = SimCluster::new(&world, 2, move |place| {
-        devts::join(place.seeds(), Kv::default()).config(config.clone())
+    try_with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 2, move |place| {
+            devts::join(place.seeds(), Kv::default()).config(with_history(1 << 20))
+        });
+        cluster.start_together(0..2, 5 * SECOND).await;
+        test(world, &cluster, [0, 1].map(|node| cluster.node(node).unwrap().into())).await
     });
-    let ran = world.block_on(async {
-        (0..2).try_for_each(|node| cluster.start(node))?;
-        world.sleep(5 * SECOND).await;
-        test(&world, &cluster, [0, 1].map(|node| cluster.node(node).unwrap().into())).await
-    });
-    ran.unwrap().unwrap();
 }
 
 /// Writes `KEYS` keys, those that sort last first.

@@ -5,12 +5,6 @@
 #[path = "../common/mod.rs"]
 mod common;
 
-// The helpers that are shared with the tests of the store.
-#[path = "../../../devts-store/src/from_seeds.rs"]
-mod from_seeds;
-#[path = "../../../devts-store/tests/common/hosts.rs"]
-mod store_hosts;
-
 mod auto_traits;
 mod backup_outages;
 mod backup_states;
@@ -66,4 +60,4 @@ mod write_traffic;
 
 use sessions_public_api::{kv, limits, session_policy};
 
-use common::{kv_nodes, logs, queues, recovery, session_requests, workload};
+use common::{kv_nodes, queues, session_requests};

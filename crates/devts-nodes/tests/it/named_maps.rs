@@ -3,10 +3,8 @@
 use devts::errors::{ChannelError, RequestError};
 use devts::sim::World;
 use devts::{Node, Result};
+use devts_fixtures::{SECOND, try_with_world};
 use devts_nodes::{Kv, KvHandle, KvInfo, RemoteKv, Written};
-use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 /// Counts the events that every `Kv` of 0.1.0 would apply.
 #[derive(Default)]
@@ -22,8 +20,7 @@ impl Node for Listener {
 
 /// Runs a test with two replicas each of the unnamed map, `carts` and `flags`, in this order.
 fn run(test: impl AsyncFnOnce(&World, Vec<KvHandle>) -> Result) {
-    let world = World::new(1);
-    let ran = world.block_on(async {
+    try_with_world(1, async |world| {
         let mut maps: Vec<KvHandle> = Vec::new();
         for name in [None, Some("carts"), Some("flags")].into_iter().flat_map(|name| [name; 2]) {
             let seeds: Vec<_> = maps.first().map(|first| first.node().address()).into_iter().collect();
@@ -32,9 +29,8 @@ fn run(test: impl AsyncFnOnce(&World, Vec<KvHandle>) -> Result) {
             maps.push(if let Some(name) = name { joining.name(name) } else { joining }.await?.into());
         }
         world.sleep(SECOND).await;
-        test(&world, maps).await
+        test(world, maps).await
     });
-    ran.unwrap().unwrap();
 }
 
 #[test]

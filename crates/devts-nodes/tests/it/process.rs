@@ -1,8 +1,9 @@
 //! Simulates a typical service: three processes that each run a `Store`, a `Kv` and a node of their own.
 
-use crate::recovery::must_recover_beside;
 use devts::sim::{Faults, Run, Shared, Sim, seeds};
 use devts::{Builder, Context, Error, Event, Node, Process, Result};
+use devts_fixtures::store::recovery::must_recover_beside;
+use devts_fixtures::{MILLISECOND, SECOND};
 use devts_nodes::store::{Status, Store, StoreError, StoreHandle, status};
 use devts_nodes::{Kv, KvHandle};
 use serde::{Deserialize, Serialize};
@@ -10,8 +11,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 const INSTANCES: usize = 3;
-const SECOND: Duration = Duration::from_secs(1);
-const MILLISECOND: Duration = Duration::from_millis(1);
 const HANG: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Serialize, Deserialize, Event)]

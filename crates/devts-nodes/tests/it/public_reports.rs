@@ -1,21 +1,17 @@
 //! Bugs that were reported against similar systems, tried against parts, requests by kind, confirmed events,
 //! statuses, names and timers, in simulated clusters. Each test links to its report.
 
-use crate::store_hosts::{SECOND, start_all, stop_all, with_hosts};
 use devts::FeedItem::{Item, Lagged};
 use devts::parts::{Broadcast, EntryGuard, Owned, Subscription};
 use devts::sim::{Fault, MachineId, Place, SimCluster, World};
 use devts::{Builder, Context, Event, Node, NodeHandle, Result};
+use devts_fixtures::store::hosts::{start_all, stop_all, with_hosts};
+use devts_fixtures::{MILLISECOND, MINUTE, SECOND, drain, finish_within, try_with_world};
 use devts_nodes::store::{At, Machine, StoreHandle};
-use futures_util::future::{Either, select, try_join};
-use futures_util::{FutureExt, Stream, StreamExt};
+use futures_util::future::try_join;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
-use std::pin::pin;
 use std::time::Duration;
-
-const MILLISECOND: Duration = Duration::from_millis(1);
-const MINUTE: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Serialize, Deserialize, Event)]
 #[event("board.identify", reply = u64)]
@@ -67,20 +63,15 @@ fn with_boards_joining(
     test: impl AsyncFn(&Boards) -> Result,
 ) {
     for seed in 1..=3 {
-        let world = World::new(seed);
-        let boards = Boards(SimCluster::new(&world, nodes, join));
-        let run = async {
-            boards.0.form(MINUTE).await.unwrap();
-            world.sleep(SECOND).await;
-            test(&boards).await
-        };
-        let limited = async {
-            match select(pin!(run), pin!(world.sleep(10 * MINUTE))).await {
-                Either::Left((result, _)) => result,
-                Either::Right(_) => panic!("the test did not finish in ten virtual minutes"),
-            }
-        };
-        world.block_on(limited).unwrap().unwrap();
+        try_with_world(seed, async |world| {
+            let boards = Boards(SimCluster::new(world, nodes, join));
+            let run = async {
+                boards.0.form(MINUTE).await.unwrap();
+                world.sleep(SECOND).await;
+                test(&boards).await
+            };
+            finish_within(world, 10 * MINUTE, run).await
+        });
     }
 }
 
@@ -157,11 +148,6 @@ impl Boards {
         };
         try_join(restart, repeat).await.map(drop)
     }
-}
-
-/// Returns the items that a stream has ready.
-fn drain<S: Stream + Unpin>(stream: &mut S) -> Vec<S::Item> {
-    std::iter::from_fn(|| stream.next().now_or_never().flatten()).collect()
 }
 
 /// <https://github.com/phoenixframework/phoenix_pubsub_redis/issues/26>

@@ -1,16 +1,14 @@
 //! Tests that a bound of a job queue harms only what reaches it, and is announced before.
 
-use crate::logs;
 use crate::queues::{drained, jobs, node, queues, scenario};
 use bytes::Bytes;
 use devts::sim::{Shared, block_on};
+use devts_fixtures::{SECOND, logs};
 use devts_nodes::queue::{QueueError, Queues, QueuesHandle};
 use devts_nodes::store::Store;
 use futures_util::future::try_join_all;
 use std::path::Path;
 use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
 fn dead_letters_use_none_of_the_capacity() {

@@ -1,13 +1,10 @@
 //! Tests of bulk pushes, and of fan-outs whose parent job is retried.
 
-use crate::logs;
 use crate::queues::{Instances, drained, jobs, log_length, node, queues, scenario};
 use devts::sim::Shared;
+use devts_fixtures::{SECOND, logs};
 use devts_nodes::queue::{QueueError, RemoteQueues, Selection};
 use devts_nodes::store::RemoteStore;
-use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 type Sent = Shared<Vec<u64>>;
 

@@ -3,9 +3,8 @@
 use crate::queues::{Instances, drained, jobs, node, queues, scenario};
 use devts::Result;
 use devts::sim::{Fault, MachineId, Shared};
+use devts_fixtures::SECOND;
 use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 /// Pushes delayed jobs on instance 0, and asserts that none starts early on instance 1.
 async fn assert_never_early(run: &Instances, delay: Duration) -> Result {

@@ -3,23 +3,19 @@
 use devts::Result;
 use devts::errors::TurnError;
 use devts::sim::World;
+use devts_fixtures::{MINUTE, SECOND, try_with_world};
 use devts_nodes::{Kv, KvError, KvHandle};
 use futures_util::future::{join, try_join_all};
 use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
-const MINUTE: Duration = Duration::from_secs(60);
-
 /// Runs a test on two nodes, in virtual time.
 fn run(test: impl AsyncFnOnce(&World, KvHandle, KvHandle) -> Result) {
-    let world = World::new(1);
-    let ran = world.block_on(async {
+    try_with_world(1, async |world| {
         let first = devts::join((), Kv::default()).runtime(world.machine("a")).await?;
         let second = devts::join(first.address(), Kv::default()).runtime(world.machine("b")).await?;
         world.sleep(SECOND).await;
-        test(&world, first.into(), second.into()).await
+        test(world, first.into(), second.into()).await
     });
-    ran.unwrap().unwrap();
 }
 
 #[test]
@@ -76,10 +72,9 @@ fn read_fails_in_a_turn_and_after_the_node_has_stopped() {
 
 #[test]
 fn read_returns_a_write_only_once_it_is_durable() {
-    let world = World::new(1);
-    let machine = world.machine("a");
-    let disk = machine.disk();
-    let ran = world.block_on(async {
+    try_with_world(1, async |world| {
+        let machine = world.machine("a");
+        let disk = machine.disk();
         let kv = KvHandle::from(devts::join((), Kv::default()).runtime(machine).data("kv").await?);
         world.sleep(SECOND).await;
         disk.set_speed(Some(2000)); // an fsync takes two seconds
@@ -92,9 +87,8 @@ fn read_returns_a_write_only_once_it_is_durable() {
         written?;
         assert_eq!(value?, Some("v".into()));
         assert!(elapsed >= 2 * SECOND, "the read returned after {elapsed:?}");
-        Result::Ok(())
+        Ok(())
     });
-    ran.unwrap().unwrap();
 }
 
 /// The node, its sockets and the reader share one thread.

@@ -1,26 +1,18 @@
 //! Tests of remote writes to a `Kv` whose outgoing buffer is full, in virtual time.
 
 use devts::errors::RequestError;
-use devts::sim::World;
 use devts::{Config, NodeHandle, Result};
+use devts_fixtures::nodes::Quiet;
+use devts_fixtures::{SECOND, try_with_world};
 use devts_nodes::{Kv, KvHandle, RemoteKv};
 use futures_util::future::{join, try_join_all};
 use std::sync::Arc;
-use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
-
-struct Quiet;
-
-#[devts::node("quiet")]
-impl devts::Node for Quiet {}
 
 /// Runs a test with a guest whose requests time out after a second. The second `Kv` node is blocked for three
 /// seconds, which fills the outgoing buffer of the first.
 fn with_full_buffer<F: Future<Output = Result>>(test: impl Fn(RemoteKv, KvHandle) -> F) {
-    let world = World::new(1);
-    let [one, two, three] = ["n1", "n2", "n3"].map(|name| Arc::new(world.machine(name)));
-    let ran = world.block_on(async {
+    try_with_world(1, async |world| {
+        let [one, two, three] = ["n1", "n2", "n3"].map(|name| Arc::new(world.machine(name)));
         let mut config = Config::lan();
         config.request_timeout = SECOND;
         config.outgoing = 64 << 10;
@@ -38,7 +30,6 @@ fn with_full_buffer<F: Future<Output = Result>>(test: impl Fn(RemoteKv, KvHandle
         busy?;
         ran
     });
-    ran.unwrap().unwrap_or_else(|error| panic!("{error:?}"));
 }
 
 /// Writes until the outgoing buffer stays full.

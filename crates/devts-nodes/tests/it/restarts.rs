@@ -5,14 +5,13 @@ mod long_absence;
 use devts::sim::host::{Mode, What};
 use devts::sim::{Fault, MachineId, Nodes, Settings, SimCluster, World};
 use devts::{Config, Result};
+use devts_fixtures::{MILLISECOND, Operate, SECOND, slow_link};
 use devts_nodes::{Kv, KvHandle};
 use futures_util::future::{Either, select};
 use std::cell::Cell;
 use std::pin::pin;
 use std::time::Duration;
 
-const MILLISECOND: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
 const TTL: Duration = Duration::from_secs(600);
 const SESSIONS: usize = 3000;
 /// A twentieth of the map. Querying the TTL of each session would also take more.
@@ -34,8 +33,7 @@ impl Replicas {
         });
         let replicas = Replicas { world, cluster };
         let result = replicas.world.block_on(async {
-            (0..count).try_for_each(|node| replicas.cluster.start(node))?;
-            replicas.world.sleep(5 * SECOND).await;
+            replicas.cluster.start_together(0..count, 5 * SECOND).await;
             test(&replicas).await
         });
         result.unwrap().unwrap();
@@ -97,15 +95,7 @@ impl Replicas {
     }
 
     fn slow_down(&self, from: impl Into<Nodes>, to: usize, latency: Duration, rate: Option<u64>) -> Result {
-        let to = MachineId(to).into();
-        Ok(self.cluster.apply(&Fault::Slow {
-            from: from.into(),
-            to,
-            both: true,
-            latency,
-            jitter: Duration::ZERO,
-            rate,
-        })?)
+        Ok(self.cluster.apply(&slow_link(from, MachineId(to), latency, rate))?)
     }
 
     /// Confirms writes on `writer` one after another while `work` runs. Returns the output of `work`, the key

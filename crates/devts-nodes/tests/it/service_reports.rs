@@ -1,7 +1,7 @@
 //! Bugs that were reported against other job queues, session stores and rate limiters, tried against
 //! `Services` on three simulated instances. Each test links to its report.
 
-use crate::instances::{Instances, SECOND};
+use crate::instances::Instances;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{ConnectInfo, State};
@@ -11,6 +11,7 @@ use axum::response::Response;
 use axum::routing::get;
 use devts::sim::{Fault, MachineId, Shared};
 use devts::{Cluster, Result};
+use devts_fixtures::SECOND;
 use devts_nodes::queue::{Queue, Retry, Selection};
 use devts_nodes::rate_limit::RateLimitLayer;
 use devts_nodes::sessions::SessionStore;

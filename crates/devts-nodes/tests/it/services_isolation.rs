@@ -1,12 +1,10 @@
 //! Tests that the nodes of `Services` and a node of the user's do not disturb each other.
 
-use crate::store_hosts::SECOND;
 use devts::sim::{SimCluster, World};
 use devts::{Cluster, Config, Context, Event, FeedItem, Node, NodeHandle, Result};
+use devts_fixtures::{SECOND, finish_within};
 use devts_nodes::{KvHandle, Services};
-use futures_util::future::{Either, select};
 use serde::{Deserialize, Serialize};
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tower_sessions::Session;
@@ -68,12 +66,7 @@ fn with_three_instances(test: impl AsyncFnOnce(&SimCluster<App>, Vec<App>) -> Re
         }
         test(&cluster, apps).await
     };
-    let limited = async {
-        match select(pin!(run), pin!(world.sleep(120 * SECOND))).await {
-            Either::Left((result, _)) => result,
-            Either::Right(_) => panic!("the test did not finish in two virtual minutes"),
-        }
-    };
+    let limited = async { finish_within(&world, 120 * SECOND, run).await };
     world.block_on(limited).unwrap().unwrap();
 }
 

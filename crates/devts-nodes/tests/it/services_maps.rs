@@ -1,16 +1,14 @@
 //! Tests the named maps of `Services`, with their backups and the live page, on simulated instances.
 
-use crate::store_hosts::SECOND;
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
 use devts::sim::{Fault, Shared, SimCluster, World};
 use devts::{Node, Process, Result};
+use devts_fixtures::{SECOND, finish_within};
 use devts_nodes::backup::{Backup, BackupError, Backups};
 use devts_nodes::page::Page;
 use devts_nodes::{Kv, KvHandle, Services};
-use futures_util::future::{Either, select};
 use std::collections::{BTreeMap, BTreeSet};
-use std::pin::pin;
 use tower_service::Service;
 
 /// Gives the test access to an instance.
@@ -119,12 +117,7 @@ fn with_shop(instances: usize, names: &[&'static str], test: impl AsyncFnOnce(&S
         }
         test(&shop).await
     };
-    let limited = async {
-        match select(pin!(run), pin!(world.sleep(600 * SECOND))).await {
-            Either::Left((result, _)) => result,
-            Either::Right(_) => panic!("the test did not finish in ten virtual minutes"),
-        }
-    };
+    let limited = async { finish_within(&world, 600 * SECOND, run).await };
     world.block_on(limited).unwrap().unwrap();
 }
 

@@ -1,10 +1,10 @@
 //! Tests of empty sessions, and of the capacity of the sessions and of the map.
 
-use crate::kv_nodes::{AHEAD, BEHIND, EXACT, SECOND, Three};
-use crate::logs;
-use crate::session_requests::{TTL, sliding};
+use crate::kv_nodes::{AHEAD, BEHIND, EXACT, Three};
+use crate::session_requests::{TTL, save_new, sliding};
 use devts::Result;
 use devts::sim::{Fault, MachineId, SimCluster, World};
+use devts_fixtures::{Operate, SECOND, logs, try_with_world};
 use devts_nodes::sessions::SessionStore;
 use devts_nodes::{Kv, KvConfig, KvHandle, Limits, Services};
 use std::sync::Arc;
@@ -24,18 +24,15 @@ struct Small {
 impl Small {
     fn run<F: Future<Output = Result>>(count: usize, test: impl FnOnce(Small) -> F) {
         logs::capture();
-        let world = World::new(1);
-        let cluster = SimCluster::new(&world, count, move |place| {
-            let kv = Kv::new(KvConfig { limits: MAP, ..KvConfig::default() });
-            devts::join(place.seeds(), kv).expect(count).data("kv")
-        });
-        let ran = world.block_on(async {
+        try_with_world(1, async |world| {
+            let cluster = SimCluster::new(world, count, move |place| {
+                let kv = Kv::new(KvConfig { limits: MAP, ..KvConfig::default() });
+                devts::join(place.seeds(), kv).expect(count).data("kv")
+            });
             cluster.apply(&Fault::WallJump { node: MachineId(0), by_ms: -86_400_000 })?;
-            (0..count).try_for_each(|node| cluster.start(node))?;
-            world.sleep(10 * SECOND).await;
+            cluster.start_together(0..count, 10 * SECOND).await;
             test(Small { world: world.clone(), cluster }).await
         });
-        ran.unwrap().unwrap_or_else(|error| panic!("{error:?}"));
     }
 
     fn kv(&self, node: usize) -> KvHandle {
@@ -47,10 +44,7 @@ impl Small {
     }
 
     async fn start_session(&self, node: usize, key: &str, value: &str) -> Result<Id> {
-        let session = self.session(node, None);
-        session.insert(key, value).await?;
-        session.save().await?;
-        Ok(session.id().unwrap())
+        save_new(self.session(node, None), key, value).await
     }
 
     async fn crawl(&self, requests: usize, token: &str) -> Result {
@@ -325,8 +319,7 @@ fn sessions_return_to_their_capacity_after_a_partition_and_a_restart() {
         small.cluster.apply(&Fault::Heal)?;
         small.world.sleep(20 * SECOND).await;
         small.cluster.apply(&Fault::power_off(MachineId(0)))?;
-        small.cluster.start(0)?;
-        small.world.sleep(20 * SECOND).await;
+        small.cluster.start_and_wait(0, 20 * SECOND).await;
         small.crawl(1, "token").await?;
         small.assert_converged(SESSIONS).await?;
         for id in regulars {
@@ -382,16 +375,15 @@ fn services_pass_the_capacity_on() -> Result {
 #[test]
 fn policies_of_services_hold_from_the_first_moment() {
     logs::capture();
-    let world = World::new(1);
-    let machine = world.machine("a");
-    let capacity = Limits { entries: 2 * MAP.entries, ..MAP };
-    let start = async || {
-        let process = devts::Process::new(()).with_data("data").with_runtime(machine.clone());
-        let builder = Services::builder().kv_config(KvConfig { limits: MAP, ..KvConfig::default() });
-        let services = builder.session_capacity(capacity.clone()).start(&process).await?;
-        Result::Ok((process, services.kv().clone()))
-    };
-    let ran = world.block_on(async {
+    try_with_world(1, async |world| {
+        let machine = world.machine("a");
+        let capacity = Limits { entries: 2 * MAP.entries, ..MAP };
+        let start = async || {
+            let process = devts::Process::new(()).with_data("data").with_runtime(machine.clone());
+            let builder = Services::builder().kv_config(KvConfig { limits: MAP, ..KvConfig::default() });
+            let services = builder.session_capacity(capacity.clone()).start(&process).await?;
+            Result::Ok((process, services.kv().clone()))
+        };
         // These writes bypass the session store, which would install the policies.
         let (process, kv) = start().await?;
         let fsyncs = machine.disk().counts().syncs;
@@ -409,7 +401,6 @@ fn policies_of_services_hold_from_the_first_moment() {
         assert_eq!(logs::count("`kv_keys` is at"), 0, "the sessions were counted against the map");
         process.stop().await
     });
-    ran.unwrap().unwrap();
 }
 
 /// Gives the test access to the services of an instance.
@@ -420,15 +411,13 @@ impl devts::Node for Instance {}
 
 #[test]
 fn replicated_sessions_do_not_fill_the_map_of_a_worker() {
-    let world = World::new(1);
-    let cluster = SimCluster::of_processes(&world, 3, async |process, _| {
-        let builder = Services::builder().kv_config(KvConfig { limits: MAP, ..KvConfig::default() });
-        let services = builder.start(&process).await?;
-        Ok(process.join(Instance(services)))
-    });
-    let ran = world.block_on(async {
-        (0..3).try_for_each(|node| cluster.start(node))?;
-        world.sleep(10 * SECOND).await;
+    try_with_world(1, async |world| {
+        let cluster = SimCluster::of_processes(world, 3, async |process, _| {
+            let builder = Services::builder().kv_config(KvConfig { limits: MAP, ..KvConfig::default() });
+            let services = builder.start(&process).await?;
+            Ok(process.join(Instance(services)))
+        });
+        cluster.start_together(0..3, 10 * SECOND).await;
         let web = cluster.node(0).unwrap().with(|instance, _| instance.0.sessions()).await?;
         let worker = cluster.node(1).unwrap().with(|instance, _| instance.0.kv().clone()).await?;
         for user in 0..SESSIONS {
@@ -438,7 +427,6 @@ fn replicated_sessions_do_not_fill_the_map_of_a_worker() {
         }
         worker.put_all((0..MAP.entries).map(|key| (key.to_string(), ""))).await?;
         assert_eq!(worker.scan("").await?.len(), SESSIONS + MAP.entries);
-        Result::Ok(())
+        Ok(())
     });
-    ran.unwrap().unwrap();
 }

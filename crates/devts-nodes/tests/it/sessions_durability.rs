@@ -2,6 +2,7 @@
 
 use devts::Result;
 use devts::sim::{Disk, Fault, MachineId, SimCluster, World};
+use devts_fixtures::{SECOND, try_with_world};
 use devts_nodes::sessions::SessionStore;
 use devts_nodes::{Kv, KvHandle};
 use futures_util::future::try_join_all;
@@ -11,7 +12,6 @@ use std::time::Duration;
 use tower_sessions::Session;
 use tower_sessions::session::Id;
 
-const SECOND: Duration = Duration::from_secs(1);
 /// A power loss keeps a random part of the unsynced data, so each test runs with several random seeds.
 const SEEDS: Range<u64> = 0..6;
 
@@ -22,11 +22,10 @@ struct Site {
 
 impl Site {
     fn run<F: Future<Output = Result<T>>, T>(instances: usize, seed: u64, test: impl FnOnce(Site) -> F) -> T {
-        let world = World::new(seed);
-        let cluster = SimCluster::new(&world, instances, move |place| {
-            devts::join(place.seeds(), Kv::default()).expect(instances).data("kv")
-        });
-        let ran = world.block_on(async {
+        try_with_world(seed, async |world| {
+            let cluster = SimCluster::new(world, instances, move |place| {
+                devts::join(place.seeds(), Kv::default()).expect(instances).data("kv")
+            });
             let site = Site { world: world.clone(), cluster };
             site.start(site.all()).await?;
             // The first event of a process is fsynced together with its type.
@@ -35,8 +34,7 @@ impl Site {
             }
             world.sleep(SECOND).await;
             test(site).await
-        });
-        ran.unwrap().unwrap_or_else(|error| panic!("seed {seed}: {error:?}"))
+        })
     }
 
     fn all(&self) -> Range<usize> {

@@ -2,6 +2,7 @@
 
 use devts::Result;
 use devts::sim::{Faults, Run, Shared, Sim, seeds};
+use devts_fixtures::SECOND;
 use devts_nodes::Kv;
 use devts_nodes::sessions::SessionStore;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,8 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tower_sessions::Session;
 use tower_sessions::session::Id;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 /// The responses that the clients have received, by the key of each session.
 #[derive(Clone, Default)]

@@ -1,20 +1,17 @@
 //! Tests that an instance whose disk or handler hangs neither stops the logins of the others, nor accepts a
 //! session that has ended meanwhile.
 
-use crate::from_seeds::from_seeds;
+use crate::session_requests::save_new;
 use devts::sim::{Fault, Machine, Shared, World};
-use devts::{Config, Process, Result};
+use devts::{Process, Result};
+use devts_fixtures::{MILLISECOND, SECOND, from_seeds, timeout, try_with_world, with_history};
 use devts_nodes::sessions::SessionStore;
 use devts_nodes::{Kv, KvHandle};
-use futures_util::future::{Either, select};
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tower_sessions::Session;
 use tower_sessions::session::Id;
 
-const MILLISECOND: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
 /// The bytes that an fsync counts for on a simulated disk.
 const FSYNC_BYTES: u64 = 4096;
 const HISTORY: usize = 1 << 20;
@@ -32,10 +29,7 @@ impl Instance {
     }
 
     async fn log_in(&self) -> Result<Id> {
-        let session = self.session(None);
-        session.insert("user", "Ada").await?;
-        session.save().await?;
-        Ok(session.id().unwrap())
+        save_new(self.session(None), "user", "Ada").await
     }
 
     async fn accepts(&self, id: Id) -> bool {
@@ -78,28 +72,18 @@ impl Instance {
 }
 
 fn with_instances(seed: u64, count: usize, test: impl AsyncFnOnce(&World, &[Instance]) -> Result) {
-    let world = World::new(seed);
-    let mut config = Config::lan();
-    config.engine.history = HISTORY;
-    let scenario = async {
+    try_with_world(seed, async |world| {
         let mut instances = Vec::new();
         for number in 0..count {
             let host = world.machine(&format!("n{number}"));
             let process = Process::new("n0:4000").with_runtime(host.clone());
-            let kv = process.join(Kv::default()).config(config.clone()).bind(4000).data("kv").await?.into();
+            let kv =
+                process.join(Kv::default()).config(with_history(HISTORY)).bind(4000).data("kv").await?.into();
             instances.push(Instance { host, process, kv });
         }
         world.sleep(SECOND).await;
-        test(&world, &instances).await
-    };
-    world.block_on(scenario).unwrap().unwrap_or_else(|error| panic!("{error:?}"));
-}
-
-async fn within<T>(world: &World, time: Duration, work: impl Future<Output = T>) -> Option<T> {
-    match select(pin!(work), world.sleep(time)).await {
-        Either::Left((output, _)) => Some(output),
-        Either::Right(_) => None,
-    }
+        test(world, &instances).await
+    });
 }
 
 #[test]
@@ -113,8 +97,8 @@ fn logins_and_logouts_do_not_wait_for_a_disk_that_hangs_or_is_slow() {
                 world.spawn(async move { _ = kv.put("share", "").await });
                 world.sleep(SECOND).await;
                 if round >= 20 {
-                    let id = within(world, SECOND / 2, first.log_in()).await.expect("it does not wait")?;
-                    within(world, SECOND / 2, second.session(Some(id)).flush()).await.expect("nor this")?;
+                    let id = timeout(world, SECOND / 2, first.log_in()).await.expect("it does not wait")?;
+                    timeout(world, SECOND / 2, second.session(Some(id)).flush()).await.expect("nor this")?;
                     assert!(!sick.accepts(id).await);
                 }
             }
@@ -131,7 +115,7 @@ fn write_that_changes_nothing_does_not_wait_for_a_slow_disk() {
         first.kv.delete("gone").everywhere().await?;
         sick.hang_disk(world, 8 * SECOND).await;
         let repeated = async { first.kv.delete("gone").everywhere().await };
-        within(world, SECOND / 2, repeated).await.expect("it does not wait")?;
+        timeout(world, SECOND / 2, repeated).await.expect("it does not wait")?;
         Ok(())
     });
 }
@@ -142,7 +126,7 @@ fn instance_that_has_stepped_aside_refuses_logins() {
         let sick = &instances[2];
         sick.hang_disk(world, 120 * SECOND).await;
         world.sleep(20 * SECOND).await;
-        let error = within(world, SECOND, sick.log_in()).await.expect("it does not wait").unwrap_err();
+        let error = timeout(world, SECOND, sick.log_in()).await.expect("it does not wait").unwrap_err();
         assert!(error.to_string().contains("has stepped aside"), "{error}");
         Ok(())
     });

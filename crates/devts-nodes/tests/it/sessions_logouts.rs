@@ -1,10 +1,10 @@
 //! Tests of the tombstones of logouts and deletes: which ones are written, and for how long they are kept.
 
-use crate::kv_nodes::{AHEAD, BEHIND, EXACT, MINUTE, SECOND, Three};
-use crate::logs;
+use crate::kv_nodes::{AHEAD, BEHIND, EXACT, Three};
 use crate::session_requests::{TTL, sliding};
 use devts::Result;
 use devts::sim::{Fault, MachineId};
+use devts_fixtures::{MINUTE, SECOND, logs};
 use devts_nodes::Entry;
 use devts_nodes::sessions::SessionStore;
 use std::sync::Arc;

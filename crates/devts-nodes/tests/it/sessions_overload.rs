@@ -1,8 +1,9 @@
 //! Instances that get more logins than they can confirm refuse only the excess, and no logout.
 
-use crate::common::load::{Outcome, offer};
 use devts::Result;
 use devts::sim::{SimCluster, World};
+use devts_fixtures::load::{Outcome, offer};
+use devts_fixtures::{Operate, SECOND};
 use devts_nodes::Kv;
 use devts_nodes::sessions::SessionStore;
 use futures_util::future::{Either, join, select};
@@ -12,7 +13,6 @@ use std::time::Duration;
 use tower_sessions::Session;
 use tower_sessions::session::Id;
 
-const SECOND: Duration = Duration::from_secs(1);
 const SESSION_BYTES: usize = 5000;
 /// The logins per second that the slowest disk can write.
 const CAPACITY: u32 = 50;
@@ -40,8 +40,7 @@ impl Site {
         });
         let site = Site { world, cluster };
         let scenario = async {
-            (0..3).try_for_each(|instance| site.cluster.start(instance))?;
-            site.world.sleep(10 * SECOND).await;
+            site.cluster.start_together(0..3, 10 * SECOND).await;
             // Checkpoints write each session a second time.
             let speed = 2 * u64::from(CAPACITY) * SESSION_BYTES as u64;
             site.cluster.machine(2).unwrap().disk().set_speed(Some(speed));

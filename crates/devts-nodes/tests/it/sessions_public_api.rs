@@ -1,7 +1,7 @@
 //! The session store is also an example of what users can build on a `Kv`. Its source is compiled again here,
 //! outside of its crate, where any use of a private item or method is a compile error.
 
-use devts::sim::World;
+use devts_fixtures::try_with_world;
 use devts_nodes::Kv;
 use tower_sessions_core::SessionStore as _;
 use tower_sessions_core::session::{Id, Record};
@@ -70,8 +70,7 @@ pub(crate) mod limits {
 
 #[test]
 fn session_store_works_with_only_the_public_api() {
-    let world = World::new(1);
-    let ran = world.block_on(async {
+    try_with_world(1, async |world| {
         let store =
             copy::SessionStore::new(devts::join((), Kv::default()).runtime(world.machine("a")).await?.into());
         let expiry_date = time::OffsetDateTime::now_utc() + time::Duration::HOUR;
@@ -79,7 +78,6 @@ fn session_store_works_with_only_the_public_api() {
             Record { id: Id::default(), data: [("user".into(), "Ada".into())].into(), expiry_date };
         store.create(&mut record).await?;
         assert_eq!(store.load(&record.id).await?.unwrap().data["user"], "Ada");
-        devts::Result::Ok(())
+        Ok(())
     });
-    ran.unwrap().unwrap();
 }

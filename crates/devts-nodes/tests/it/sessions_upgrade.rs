@@ -1,7 +1,8 @@
 //! Tests of hashed session ids, and of sessions that 0.1.0 or 0.1.1 has stored under their plain ids.
 
-use crate::kv_nodes::{AHEAD, BEHIND, EXACT, MINUTE, SECOND, Three};
+use crate::kv_nodes::{AHEAD, BEHIND, EXACT, Three};
 use devts::Result;
+use devts_fixtures::{MINUTE, SECOND};
 use devts_nodes::sessions::SessionStore;
 use std::sync::Arc;
 use std::time::Duration;

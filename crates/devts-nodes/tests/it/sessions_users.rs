@@ -1,9 +1,9 @@
 //! Tests of ending all sessions of one user.
 
-use crate::kv_nodes::{AHEAD, BEHIND, EXACT, SECOND, Three};
-use crate::logs;
-use crate::session_requests::{TTL, sliding};
+use crate::kv_nodes::{AHEAD, BEHIND, EXACT, Three};
+use crate::session_requests::{TTL, save_new, sliding};
 use devts::Result;
+use devts_fixtures::{SECOND, logs};
 use devts_nodes::sessions::SessionStore;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -12,10 +12,7 @@ use tower_sessions::session::Id;
 
 impl Three {
     async fn start_session(&self, node: usize, key: &str, value: Value) -> Result<Id> {
-        let session = Session::new(None, Arc::new(self.store(node)), sliding(TTL));
-        session.insert_value(key, value).await?;
-        session.save().await?;
-        Ok(session.id().unwrap())
+        save_new(Session::new(None, Arc::new(self.store(node)), sliding(TTL)), key, value).await
     }
 
     /// Returns the number of sessions that were ended, and that of all warnings about missed ones so far.

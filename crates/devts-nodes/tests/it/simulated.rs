@@ -1,7 +1,8 @@
 //! Tests of `Kv` in simulated clusters with clock jumps, partitions and restarts.
 
 use devts::sim::{Faults, Run, Shared, Sim, seeds};
-use devts::{Config, NodeHandle, Result};
+use devts::{NodeHandle, Result};
+use devts_fixtures::with_history;
 use devts_nodes::{Kv, KvHandle};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,10 +27,8 @@ where
     F: Future<Output = Result> + Send + 'static,
 {
     seeds(3).check(|sim: &mut Sim<Kv>| {
-        let mut config = Config::lan();
-        config.engine.history = 1 << 20;
-        let run =
-            sim.joining(3, move |place| devts::join(place.seeds(), Kv::default()).config(config.clone()));
+        let run = sim
+            .joining(3, move |place| devts::join(place.seeds(), Kv::default()).config(with_history(1 << 20)));
         sim.faults(faults.clone().every(Duration::from_secs(10)));
         let acknowledged = Shared::<BTreeSet<String>>::default();
         let recorded = acknowledged.clone();

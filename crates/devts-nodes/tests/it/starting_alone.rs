@@ -1,9 +1,10 @@
 //! Tests an instance that serves from its own data while the other instances are down.
 
-use crate::common::counter::Counter;
-use crate::instances::{Instances, SECOND, Web};
+use crate::instances::{Instances, Web};
 use devts::sim::{Fault, MachineId, Shared, SimCluster, World};
 use devts::{Builder, FeedItem, Process, Result};
+use devts_fixtures::nodes::Counter;
+use devts_fixtures::{Operate, SECOND};
 use devts_nodes::queue::Queues;
 use devts_nodes::store::{Store, StoreError};
 use devts_nodes::{Hub, Kv, Services};
@@ -37,8 +38,7 @@ fn with_data(test: impl AsyncFnOnce(&Instances) -> Result) {
 }
 
 async fn serve_alone(instances: &Instances, instance: usize) -> Result {
-    instances.cluster.start(instance)?;
-    instances.world.sleep(8 * SECOND).await;
+    instances.cluster.start_and_wait(instance, 8 * SECOND).await;
     let services = instances.services(instance).await?;
     assert!(services.kv().get("before").await?.is_some());
     services.kv().put("alone", "yes").everywhere().await?;

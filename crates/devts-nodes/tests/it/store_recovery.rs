@@ -1,9 +1,9 @@
 //! Tests of recovering a `Store` that has lost most of its voters.
 
-use crate::logs;
-use crate::store_hosts::{SECOND, start, start_all, with_hosts};
 use devts::sim::{Fault, Machine, Shared, World};
 use devts::{FeedItem, Result};
+use devts_fixtures::store::hosts::{kill_all, start, start_all, with_hosts};
+use devts_fixtures::{SECOND, logs};
 use devts_nodes::backup::{BackupError, Backups};
 use devts_nodes::queue::{Queues, QueuesHandle};
 use devts_nodes::store::StoreHandle;
@@ -11,10 +11,6 @@ use futures_util::future::join;
 use std::time::Duration;
 
 type Handle = StoreHandle<Queues>;
-
-fn kill(world: &World, hosts: &[Machine]) -> Result {
-    Ok(hosts.iter().try_for_each(|host| world.apply(&Fault::Kill { node: host.id() }))?)
-}
 
 /// Recovers the store if it needs that.
 async fn recover(operator: &Handle) -> std::result::Result<(), BackupError> {
@@ -31,7 +27,7 @@ async fn lose_two_voters(world: &World, hosts: &[Machine]) -> Result<(Handle, Ve
     let survivor = start_all::<Queues>(&hosts[..3]).await?.remove(0);
     let version = survivor.put("key", "value").await?;
     world.sleep(SECOND).await;
-    kill(world, &hosts[1..3])?;
+    kill_all(world, &hosts[1..3])?;
     world.sleep(3 * SECOND).await;
     Ok((survivor, start_all(&hosts[3..]).await?, version))
 }
@@ -54,7 +50,7 @@ fn leases_workers_and_watchers_of_the_survivor_continue() {
         let (_, mut changes) = survivor.watch("key").await?;
         world.sleep(SECOND).await;
 
-        kill(world, &hosts[1..3])?;
+        kill_all(world, &hosts[1..3])?;
         world.sleep(3 * SECOND).await;
         let new = start_all::<Queues>(&hosts[3..]).await?;
         recover(&new[0]).await?;
@@ -76,7 +72,7 @@ fn last_acknowledged_write_on_a_restarted_survivor_is_kept() {
         stores[0].put("key", "first").await?;
         stores[0].put("key", "last").await?;
         world.sleep(SECOND).await;
-        kill(world, &hosts[..3])?;
+        kill_all(world, &hosts[..3])?;
         let new = start_all::<Queues>(&[hosts[0].start(), hosts[3].clone(), hosts[4].clone()]).await?;
         recover(&new[1]).await?;
         assert_eq!(new[2].get("key").await?.unwrap().value, "last");
@@ -117,7 +113,6 @@ fn recovery_can_be_repeated_after_a_power_loss_at_any_step() {
 #[ignore = "slow"]
 fn old_voters_that_return_after_a_recovery_refuse_all_calls() {
     with_hosts(3, async |world, hosts| {
-        logs::capture();
         let (survivor, new, _) = lose_two_voters(world, hosts).await?;
         recover(&survivor).await?;
         survivor.put("key", "new").await?;
@@ -149,7 +144,7 @@ fn plan_is_void_once_the_quorum_has_returned() {
 fn recovery_needs_the_expected_number_of_nodes() {
     with_hosts(5, async |world, hosts| {
         let (survivor, _new, _) = lose_two_voters(world, hosts).await?;
-        kill(world, &hosts[4..])?;
+        kill_all(world, &hosts[4..])?;
         world.sleep(5 * SECOND).await;
         let error = recover(&survivor).await.unwrap_err().to_string();
         assert!(error.contains("only 2 of the 3 expected nodes"), "{error}");
@@ -165,7 +160,7 @@ fn restore_succeeds_while_an_empty_store_is_starting() {
             let old = start_all::<Queues>(&hosts[..3]).await?;
             old[0].put("key", "value").await?;
             let backup = Backups::new(old[0].node()).take().await?;
-            kill(world, &hosts[..3])?;
+            kill_all(world, &hosts[..3])?;
             hosts[2].disk().list().iter().try_for_each(|name| hosts[2].disk().remove(name))?;
             let new = start_all::<Queues>(&[hosts[2].start(), hosts[3].clone(), hosts[4].clone()]).await?;
             world.sleep(step * Duration::from_millis(10)).await;
@@ -182,12 +177,12 @@ fn recovery_replaces_an_empty_store_that_has_started_next_to_the_survivor() {
     with_hosts(6, async |world, hosts| {
         start_all::<Queues>(&hosts[..3]).await?[0].put("key", "value").await?;
         world.sleep(SECOND).await;
-        kill(world, &hosts[..3])?;
+        kill_all(world, &hosts[..3])?;
         hosts[2].disk().list().iter().try_for_each(|name| hosts[2].disk().remove(name))?;
         let new = start_all::<Queues>(&[hosts[2].start(), hosts[3].clone(), hosts[4].clone()]).await?;
         assert_eq!(new[0].get("key").await?, None);
         world.sleep(SECOND).await;
-        kill(world, &hosts[4..])?;
+        kill_all(world, &hosts[4..])?;
         let survivor = start::<Queues>(&hosts[0].start()).await?;
         world.sleep(5 * SECOND).await;
         recover(&survivor).await?;

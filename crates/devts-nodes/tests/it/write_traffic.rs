@@ -3,13 +3,12 @@
 use devts::sim::host::{Mode, What};
 use devts::sim::{Settings, SimCluster, World};
 use devts::{Config, Node, Result};
+use devts_fixtures::SECOND;
 use devts_nodes::sessions::SessionStore;
 use devts_nodes::{Hub, Kv, KvHandle, KvInfo};
 use std::sync::Arc;
-use std::time::Duration;
 use tower_sessions::Session;
 
-const SECOND: Duration = Duration::from_secs(1);
 const WRITES_PER_SECOND: u32 = 100;
 /// The size of the data of a session.
 const SESSION_BYTES: usize = 180;

@@ -1,9 +1,10 @@
 //! Tests that a backup file in a data directory is either restored or reported.
 
-use crate::logs;
 use devts::rt::Runtime;
 use devts::sim::{Machine, World};
 use devts::{Process, Result};
+use devts_fixtures::store::hosts::stop_all;
+use devts_fixtures::{logs, try_with_world};
 use devts_nodes::Services;
 use devts_nodes::backup::{Backup, Backups};
 use devts_nodes::store::{RemoteStore, Store, StoreHandle};
@@ -19,11 +20,6 @@ async fn start_all(hosts: &[Machine; 3], directories: [&str; 3]) -> Result<Vec<S
     try_join_all(hosts.iter().zip(directories).map(|(host, directory)| start(host, directory))).await
 }
 
-async fn stop_all(stores: Vec<StoreHandle>) -> Result {
-    try_join_all(stores.iter().map(|store| store.node().stop())).await?;
-    Ok(())
-}
-
 fn place(host: &Machine, directory: &str, name: &str, backup: &[u8]) -> Result {
     Ok(Runtime::disk(host, directory.as_ref())?.open(name)?.write_at(0, backup)?)
 }
@@ -31,18 +27,16 @@ fn place(host: &Machine, directory: &str, name: &str, backup: &[u8]) -> Result {
 /// Runs `test` on three stopped hosts whose directory `old` has a store. It gets a backup with a key that was
 /// deleted afterwards.
 fn after_a_mistake(test: impl AsyncFnOnce(&World, [Machine; 3], &[u8]) -> Result) {
-    let world = World::new(1);
-    let hosts = ["n1", "n2", "n3"].map(|name| world.machine(name));
-    let run = async {
+    try_with_world(1, async |world| {
+        let hosts = ["n1", "n2", "n3"].map(|name| world.machine(name));
         let stores = start_all(&hosts, ["old"; 3]).await?;
         stores[0].put("key", "value").await?;
         let backup = RemoteStore::new(stores[0].node(), stores[1].node().id()).backup().await?;
         stores[0].delete("key").await?;
-        stop_all(stores).await?;
+        stop_all(&stores).await?;
         logs::capture();
-        test(&world, hosts, &backup).await
-    };
-    world.block_on(run).unwrap().unwrap();
+        test(world, hosts, &backup).await
+    });
 }
 
 #[test]
@@ -71,7 +65,7 @@ fn backup_under_another_name_prevents_an_empty_store_until_it_is_renamed() {
 
         // A restart with the file still in place does not restore it again.
         first.put("key", "later").await?;
-        stop_all(others.into_iter().chain([first]).collect()).await?;
+        stop_all(&Vec::from_iter(others.into_iter().chain([first]))).await?;
         let stores = start_all(&hosts, ["new"; 3]).await?;
         assert_eq!(stores[0].get("key").await?.unwrap().value, "later");
         Ok(())

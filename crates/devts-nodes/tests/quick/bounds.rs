@@ -1,17 +1,13 @@
 //! Tests that the bounds of a node and of a store are announced at 80 %.
 
-use crate::logs;
 use devts::rt::Runtime;
-use devts::sim::World;
 use devts::{Cluster, Config, Result};
+use devts_fixtures::{SECOND, logs, try_with_world};
 use devts_nodes::Hub;
 use devts_nodes::store::{At, Machine, Store, StoreHandle};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 /// Waits for the next report, and returns the percentage of a bound that is in use.
 pub(crate) async fn usage(node: &Cluster, bound: &str) -> Option<u64> {
@@ -50,13 +46,11 @@ impl Machine for Archive {
 
 fn with_store(test: impl AsyncFnOnce(StoreHandle<Archive>) -> Result) {
     logs::capture();
-    let world = World::new(1);
-    let machine: Arc<dyn Runtime> = Arc::new(world.machine("n1"));
-    let ran = world.block_on(async {
+    try_with_world(1, async |world| {
+        let machine: Arc<dyn Runtime> = Arc::new(world.machine("n1"));
         let store = Store::on(machine.disk(Path::new("store"))?).machine::<Archive>();
         test(devts::join((), store).expect(1).runtime(machine).await?.into()).await
     });
-    ran.unwrap().unwrap();
 }
 
 #[test]
@@ -122,8 +116,7 @@ fn timers_are_announced_at_80_percent() {
 #[test]
 fn members_connections_and_series_are_announced_at_80_percent() {
     logs::capture();
-    let world = World::new(1);
-    let ran = world.block_on(async {
+    try_with_world(1, async |world| {
         let mut config = Config::lan();
         config.engine.max_members = 5;
         config.connections = 10;
@@ -140,7 +133,6 @@ fn members_connections_and_series_are_announced_at_80_percent() {
         nodes[0].set_labeled_gauge("stock", "items", "product", products.iter().map(|name| (&**name, 1)));
         assert_eq!(usage(&nodes[0], "gauge_series").await, Some(80));
         assert_eq!(logs::count("`stock` omits new values"), 1);
-        Result::<()>::Ok(())
+        Ok(())
     });
-    ran.unwrap().unwrap();
 }

@@ -21,4 +21,4 @@ mod streams;
 mod updates;
 mod workers;
 
-use common::{kv_nodes, logs, queues, recovery, session_requests, sources, workload};
+use common::{kv_nodes, queues, session_requests};

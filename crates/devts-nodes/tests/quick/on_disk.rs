@@ -2,6 +2,8 @@
 
 use devts::Result;
 use devts::sim::{Fault, Faults, MachineId, Run, Shared, Sim, SimCluster, World, seeds};
+use devts_fixtures::disks::image_of;
+use devts_fixtures::{Operate, with_world};
 use devts_nodes::{FeedItem, Kv, KvHandle};
 use std::collections::BTreeMap;
 use std::fs;
@@ -78,12 +80,9 @@ async fn fail_syncs(run: Run<Kv>) -> Result {
 /// Otherwise a watcher could act on a write that a power loss then undoes.
 #[test]
 fn watcher_sees_a_write_only_once_it_is_durable() {
-    let world = World::new(1);
-    let cluster = single_node(&world);
-    let ended = world.block_on(async {
-        cluster.start(0).unwrap();
-        world.sleep(Duration::from_secs(1)).await;
-        let kv = KvHandle::from(cluster.node(0).expect("the node has started"));
+    with_world(1, async |world| {
+        let cluster = single_node(world);
+        let kv = KvHandle::from(cluster.joined_after(0, Duration::from_secs(1)).await);
         let (_, mut changes) = kv.watch("").await.unwrap();
         cluster.machine(0).unwrap().disk().set_speed(Some(2048)); // an fsync takes two seconds
         for value in ["tea", "milk"] {
@@ -95,18 +94,14 @@ fn watcher_sees_a_write_only_once_it_is_durable() {
             assert!(world.now() - started >= Duration::from_secs(2));
         }
     });
-    ended.unwrap();
 }
 
 /// The write may be gone after a restart, so no watcher may see it.
 #[test]
 fn watcher_never_sees_a_write_whose_fsync_failed() {
-    let world = World::new(1);
-    let cluster = single_node(&world);
-    let ended = world.block_on(async {
-        cluster.start(0).unwrap();
-        world.sleep(Duration::from_secs(1)).await;
-        let kv = KvHandle::from(cluster.node(0).expect("the node has started"));
+    with_world(1, async |world| {
+        let cluster = single_node(world);
+        let kv = KvHandle::from(cluster.joined_after(0, Duration::from_secs(1)).await);
         let (_, mut changes) = kv.watch("").await.unwrap();
         cluster.machine(0).unwrap().disk().fail_next_sync();
         kv.put("drink", "tea").await.expect_err("the disk has failed");
@@ -114,7 +109,6 @@ fn watcher_never_sees_a_write_whose_fsync_failed() {
             assert_eq!(changes.next().await, None);
         }
     });
-    ended.unwrap();
 }
 
 /// Returns the folder with data directories written by previous releases. Add one with `DEVTS_WRITE=kv-N`,
@@ -138,17 +132,14 @@ fn data_directories_of_previous_releases_load_completely() {
         if !directory.file_name().unwrap().to_string_lossy().starts_with("kv-") {
             continue;
         }
-        let world = World::new(1);
-        let cluster = single_node(&world);
-        let disk = cluster.machine(0).unwrap().disk();
-        for file in fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap()) {
-            let name = format!("kv/{}", file.file_name().to_string_lossy());
-            disk.open(&name).unwrap().append(&fs::read(file.path()).unwrap()).unwrap();
-        }
-        let ended = world.block_on(async {
-            cluster.start(0).unwrap();
-            world.sleep(Duration::from_secs(1)).await;
-            let kv = KvHandle::from(cluster.node(0).expect("the node has started"));
+        with_world(1, async |world| {
+            let cluster = single_node(world);
+            let disk = cluster.machine(0).unwrap().disk();
+            for file in fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap()) {
+                let name = format!("kv/{}", file.file_name().to_string_lossy());
+                disk.open(&name).unwrap().append(&fs::read(file.path()).unwrap()).unwrap();
+            }
+            let kv = KvHandle::from(cluster.joined_after(0, Duration::from_secs(1)).await);
             let expected = [("empty", ""), ("stored/1", "new"), ("stored/3", "c"), ("later/1", "z")];
             let expected: BTreeMap<_, _> = expected.map(|(key, value)| (key.to_owned(), value.into())).into();
             assert_eq!(kv.scan("").await.unwrap().into_iter().collect::<BTreeMap<_, _>>(), expected);
@@ -160,7 +151,6 @@ fn data_directories_of_previous_releases_load_completely() {
                 "tombstones and versions must be preserved"
             );
         });
-        ended.unwrap();
         opened += 1;
     }
     assert!(opened >= 1);
@@ -172,9 +162,7 @@ fn write_directory(directory: &Path) {
     let cluster = single_node(&world);
     let ended = world.block_on(async {
         for is_later in [false, true] {
-            cluster.start(0).unwrap();
-            world.sleep(Duration::from_secs(1)).await;
-            let kv = KvHandle::from(cluster.node(0).expect("the node has started"));
+            let kv = KvHandle::from(cluster.joined_after(0, Duration::from_secs(1)).await);
             if is_later {
                 kv.put_all([("later/1", "z"), ("later/2", "y"), ("stored/1", "new")]).await.unwrap();
                 kv.delete("later/2").await.unwrap();
@@ -189,12 +177,9 @@ fn write_directory(directory: &Path) {
         }
     });
     ended.unwrap();
-    let disk = cluster.machine(0).unwrap().disk();
+    let image = image_of(&cluster.machine(0).unwrap());
     fs::create_dir_all(directory).unwrap();
-    for name in disk.list().iter().filter(|name| !name.ends_with("reserve")) {
-        let file = disk.open(name).unwrap();
-        let mut content = vec![0; usize::try_from(file.len().unwrap()).unwrap()];
-        file.read_exact_at(0, &mut content).unwrap();
+    for (name, content) in image.iter().filter(|(name, _)| !name.ends_with("reserve")) {
         fs::write(directory.join(name.trim_start_matches("kv/")), content).unwrap();
     }
 }
@@ -206,13 +191,10 @@ fn kv_event_schemas_match_the_lock_file() {
 
 #[test]
 fn small_write_does_not_rewrite_the_whole_map_on_disk() {
-    let world = World::new(1);
-    let cluster = single_node(&world);
-    let disk = cluster.machine(0).unwrap().disk();
-    let ended = world.block_on(async {
-        cluster.start(0).unwrap();
-        world.sleep(Duration::from_secs(1)).await;
-        let kv = KvHandle::from(cluster.node(0).expect("the node has started"));
+    with_world(1, async |world| {
+        let cluster = single_node(world);
+        let disk = cluster.machine(0).unwrap().disk();
+        let kv = KvHandle::from(cluster.joined_after(0, Duration::from_secs(1)).await);
         kv.put("large", vec![7; 500_000]).await.unwrap();
         world.sleep(Duration::from_secs(5)).await;
         // The journal preallocates space at its first small commit.
@@ -226,5 +208,4 @@ fn small_write_does_not_rewrite_the_whole_map_on_disk() {
         let written = disk.used() - before;
         assert!(written < 10_000, "{written} B for ten small writes");
     });
-    ended.unwrap();
 }

@@ -1,6 +1,5 @@
 //! Who can open the live page, and who passes `this_machine`.
 
-use crate::logs;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::ConnectInfo;
@@ -8,6 +7,7 @@ use axum::http::request::Builder;
 use axum::http::{Request, Response, Version};
 use axum::middleware::from_fn;
 use axum::routing::get;
+use devts_fixtures::logs;
 use devts_nodes::page::{Page, this_machine};
 use devts_nodes::{Kv, KvHandle};
 use std::net::SocketAddr;

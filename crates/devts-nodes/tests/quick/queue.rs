@@ -1,10 +1,11 @@
 //! Tests of the job queue in simulated clusters.
 
 use crate::queues::{Instances, drained, jobs, log_length, node, queues, scenario, three};
-use crate::recovery::must_recover;
-use crate::workload::completes_within;
 use devts::sim::{Fault, Faults, MachineId, Shared, Sim, seeds};
 use devts::{Cluster, Error, Result};
+use devts_fixtures::store::recovery::must_recover;
+use devts_fixtures::store::workload::completes_within;
+use devts_fixtures::{SECOND, wait_while};
 use devts_nodes::queue::{QueueError, Queues, QueuesHandle, Selection};
 use devts_nodes::store::{Store, StoreError};
 use serde::{Deserialize, Serialize};
@@ -12,7 +13,6 @@ use std::collections::BTreeSet;
 use std::future::pending;
 use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
 const DAY_MILLIS: i64 = 24 * 3600 * 1000;
 
 /// The instance and the job of each run, in order.
@@ -29,9 +29,7 @@ fn sleepers(run: &Instances, at: usize, concurrency: usize, started: &Runs) {
 }
 
 async fn until(run: &Instances, mut holds: impl FnMut() -> bool) {
-    while !holds() {
-        run.sleep(SECOND / 20).await;
-    }
+    wait_while(run.cluster().world(), SECOND / 20, || !holds()).await;
 }
 
 /// Calls `start` for each process of each instance, as its `main` would.

@@ -1,15 +1,12 @@
 //! Tests of the keys of jobs: for replacement, for concurrency limits and for idempotency.
 
-use crate::logs;
 use crate::queues::{Instances, drained, jobs, log_length, node, queues, scenario};
 use devts::sim::{Shared, block_on};
+use devts_fixtures::{SECOND, logs};
 use devts_nodes::queue::{Queue, Queues, QueuesHandle, Selection};
 use devts_nodes::store::Store;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 /// Observes jobs that take one second. The tens of a job's number are its tenant.
 #[derive(Clone, Default)]

@@ -1,7 +1,6 @@
 //! Tests the handlers of a small axum application on `Services`, as its author would: on tokio with a
 //! temporary process, and in the simulator.
 
-use crate::recovery::must_recover_beside;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
@@ -10,16 +9,16 @@ use axum::http::{Request, StatusCode};
 use axum::routing::post;
 use devts::sim::{Run, Shared, Sim, seeds};
 use devts::{FeedItem, Node, Process, Result};
+use devts_fixtures::SECOND;
+use devts_fixtures::store::recovery::must_recover_beside;
 use devts_nodes::Services;
 use devts_nodes::queue::Queues;
 use devts_nodes::sessions::SessionStore;
 use devts_nodes::store::StoreHandle;
 use std::collections::BTreeSet;
-use std::time::Duration;
 use tower_service::Service;
 use tower_sessions::{Session, SessionManagerLayer};
 
-const SECOND: Duration = Duration::from_secs(1);
 const LOGINS_PER_HOUR: u32 = 2;
 
 // ---- the application ----

@@ -2,8 +2,9 @@
 
 mod cut_off;
 
-use crate::kv_nodes::{AHEAD, BEHIND, EXACT, MINUTE, SECOND, Three};
+use crate::kv_nodes::{AHEAD, BEHIND, EXACT, Three};
 use crate::session_requests::{TTL, sliding};
+use devts_fixtures::{MINUTE, SECOND};
 use futures_util::future::join;
 use std::time::Duration;
 use time::OffsetDateTime;

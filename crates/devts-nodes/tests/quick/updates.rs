@@ -2,8 +2,9 @@
 
 mod rename;
 
-use crate::kv_nodes::{AHEAD, BEHIND, EXACT, HISTORY, MINUTE, SECOND, Three};
+use crate::kv_nodes::{AHEAD, BEHIND, EXACT, HISTORY, Three};
 use devts::sim::{Fault, MachineId};
+use devts_fixtures::{MINUTE, SECOND};
 use devts_nodes::{Change, FeedItem, KvError, VALUE_MAX, WriteError};
 use futures_util::FutureExt;
 

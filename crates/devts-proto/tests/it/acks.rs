@@ -41,8 +41,7 @@ fn full_session_regains_capacity_after_one_round_trip() {
     let mut config = Config::default();
     config.session = 128 << 10;
     let mut world = World::with(1, config);
-    world.start(1, &[]);
-    world.start(2, &[0]);
+    world.start_nodes(2);
     world.run(SECOND);
     for _ in 0..5 {
         let refused =

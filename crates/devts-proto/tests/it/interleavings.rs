@@ -222,9 +222,7 @@ type Action = (u8, u16, u64);
 
 fn crashes(seed: u64, steps: &[Action]) -> Result<(), TestCaseError> {
     let mut world = World::new(seed);
-    world.start(1, &[]);
-    world.start(2, &[0]);
-    world.start(3, &[0]);
+    world.start_nodes(3);
     world.run(Duration::from_secs(2));
     let mut next = 4;
     for &(what, which, micros) in steps {

@@ -32,4 +32,5 @@ mod transcript;
 mod wire_lists;
 mod wire_properties;
 
-use common::{local_node, wire_samples, world};
+use common::{wire_samples, world};
+use devts_fixtures::local_node;

@@ -136,9 +136,7 @@ fn evicted_events_are_counted() {
     let mut config = Config::default();
     config.history = 1 << 20;
     let mut world = World::with(1, config);
-    world.start(1, &[]);
-    world.start(2, &[0]);
-    world.start(3, &[0]);
+    world.start_nodes(3);
     world.run(SECOND);
     world.kill(2);
     for number in 1..=40 {

@@ -17,4 +17,5 @@ mod relays;
 mod session;
 mod wire_format;
 
-use common::{local_node, wire_samples, world};
+use common::{wire_samples, world};
+use devts_fixtures::local_node;

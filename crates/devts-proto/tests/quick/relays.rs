@@ -366,8 +366,7 @@ fn member_is_reached_through_relay_after_idle_link_breaks() {
 #[test]
 fn a_node_that_loses_its_only_relay_removes_all_others() {
     let mut world = World::new(23);
-    world.start(1, &[]);
-    world.start(2, &[0]);
+    world.start_nodes(2);
     world.blocked = (2..22).map(|host| (0, host)).collect();
     (3..=22).for_each(|node| _ = world.start(node, &[1]));
     world.run(20 * SECOND);

@@ -1,22 +1,20 @@
 //! Awkward moments for moves of the leadership, non-voters, zones, the leader feed and large commands.
 
 use crate::disk_machine::backups::throttle;
-use crate::hosts::{SECOND, start, start_all, with_hosts};
 use crate::leader_changes::leader;
-use crate::logs;
-use crate::mixed_versions::{Order, Stock};
 use crate::placement::{self, NEVER, own_status, start_with, voters};
 use bytes::Bytes;
 use devts::sim::{Fault, World};
 use devts::{FeedItem, Result};
+use devts_fixtures::store::hosts::{start, start_all, with_hosts};
+use devts_fixtures::store::machines::{Order, Stock};
+use devts_fixtures::{MILLISECOND, SECOND, logs};
 use devts_store::{At, Machine, StoreError, StoreHandle};
 use futures_util::FutureExt;
 use futures_util::future::{Either, join, select, try_join_all};
 use serde::{Deserialize, Serialize};
 use std::pin::pin;
 use std::time::Duration;
-
-const MILLISECOND: Duration = Duration::from_millis(1);
 
 /// The number of commands, which can be large.
 #[derive(Default, Serialize, Deserialize)]
@@ -149,7 +147,6 @@ fn taking_the_leadership_without_a_quorum_fails_in_time() {
 #[test]
 fn spare_that_has_missed_its_promotion_helps_to_elect_a_leader() {
     with_hosts(4, async |world, hosts| {
-        logs::capture();
         let (stores, first) = start_with_spare(world, hosts).await?;
         let promotions = logs::count("promoted node");
         world.apply(&Fault::slow(hosts[first].id(), hosts[3].id(), 400 * MILLISECOND))?;

@@ -1,10 +1,12 @@
 //! Counts the syncs, replays and checkpoints that commands cause beside their own work.
 
-use crate::disk_machine::{Instance, UNTIL_SYNCED, directory};
-use crate::hosts::{SECOND, start_all, stop_all, with_hosts};
+use crate::disk_machine::{Instance, UNTIL_SYNCED};
 use bytes::Bytes;
 use devts::Result;
 use devts::sim::{self, Shared};
+use devts_fixtures::SECOND;
+use devts_fixtures::disks::directory;
+use devts_fixtures::store::hosts::{start_all, stop_all, with_hosts};
 use devts_store::{At, Machine, StoreHandle};
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -1,12 +1,13 @@
 //! Tests of bootstrapping a `Store`: one node becomes the leader quickly, and stays the leader.
 
-use crate::hosts::with_hosts;
-use crate::mixed_versions::{Order, Stock};
-use crate::stores::{start, store_on};
-use crate::workload::completes_within;
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{Faults, Run, Shared, Sim, seeds};
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::store::machines::{Order, Stock};
+use devts_fixtures::store::stores::{start, store_on};
+use devts_fixtures::store::workload::Scripted;
+use devts_fixtures::wait_while;
 use devts_store::{Store, StoreHandle, status};
 use futures_util::future::try_join_all;
 use std::time::Duration;
@@ -30,9 +31,7 @@ fn new_store_accepts_writes_promptly_and_keeps_its_first_leader() {
         for task in 0..TASKS {
             let ends = ends.clone();
             sim.workload(async move |run: Run<Store>| {
-                while run.down() > 0 {
-                    run.sleep(Duration::from_millis(10)).await;
-                }
+                wait_while(run.cluster().world(), Duration::from_millis(10), || run.down() > 0).await;
                 let node = run.node(0).expect("all nodes are running");
                 let started = run.now();
                 let store = StoreHandle::from(node.clone());
@@ -76,13 +75,10 @@ fn single_node_leads_without_an_election_timeout() {
 #[test]
 #[ignore = "slow"]
 fn write_before_bootstrap_fails_with_an_explanation() {
-    seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(2, start);
-        completes_within(sim, 20, async |run: Run<Store>| -> Result {
-            let error = store_on(&run, 0).put("a", "1").await.unwrap_err();
-            assert!(error.to_string().contains("first start"), "{error}");
-            Ok(())
-        });
+    Scripted::on(2, start).within(20, async |run| {
+        let error = store_on(&run, 0).put("a", "1").await.unwrap_err();
+        assert!(error.to_string().contains("first start"), "{error}");
+        Ok(())
     });
 }
 

@@ -1,12 +1,12 @@
 //! A follower that returns is sent the entries that it has missed, from the leader's retained log.
 
-use crate::hosts::{SECOND, start, start_all, start_in};
-use crate::logs;
 use bytes::Bytes;
 use devts::Result;
 use devts::sim::host::{Mode, What};
 use devts::sim::{self, Fault, Settings, World};
-use devts_store::{At, Machine, StoreHandle, status};
+use devts_fixtures::store::hosts::{leader_among, start, start_all, start_in};
+use devts_fixtures::{SECOND, logs};
+use devts_store::{At, Machine, StoreHandle};
 use futures_util::future::{try_join, try_join_all};
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
@@ -54,9 +54,7 @@ fn with_trio(test: impl AsyncFnOnce(&mut Trio<'_>) -> Result) {
         let mut trio = Trio { world: &world, hosts, stores, written: Cell::new(0) };
         trio.write(0, STATE).await?;
         world.sleep(SECOND).await;
-        let statuses = status(trio.stores[0].node()).await;
-        let (id, _) = statuses.iter().find(|(_, status)| status.as_ref().unwrap().leads).unwrap();
-        let leader = trio.stores.iter().position(|store| store.node().id() == *id).unwrap();
+        let leader = leader_among(&trio.stores).await;
         trio.hosts.swap(0, leader);
         trio.stores.swap(0, leader);
         logs::capture();

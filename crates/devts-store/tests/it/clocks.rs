@@ -1,10 +1,11 @@
 //! Which clocks set the time of a store, and how that time continues after they were wrong.
 
-use crate::hosts::{SECOND, start, start_all, with_hosts};
 use crate::placement::{self, NEVER, more_hosts};
 use devts::rt::Runtime;
 use devts::sim::{self, Fault, World};
 use devts::{Process, Result};
+use devts_fixtures::store::hosts::{start, start_all, with_hosts};
+use devts_fixtures::{SECOND, wait_while};
 use devts_store::{At, Machine, Store, StoreHandle};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -84,9 +85,7 @@ fn restarted_node_is_ready_only_with_the_clocks_of_its_peers() {
         let process = Process::new("n1:4000").with_runtime(hosts[2].clone());
         let store = Store::on(Runtime::disk(&hosts[2], "store".as_ref())?).machine::<Watch>();
         let store = StoreHandle::from(process.join(store).bind(4000).expect(3).await?);
-        while process.ready().is_err() {
-            world.sleep(SECOND / 100).await;
-        }
+        wait_while(world, SECOND / 100, || process.ready().is_err()).await;
         let error = store.time().await?.abs_diff(hosts[0].wall());
         assert!(error < SECOND, "the time is off by {error:?}");
         Ok(())

@@ -1,11 +1,11 @@
 //! Tests that a clone of a machine, or a copy of a whole store, does not cost the original its data.
 
-use crate::disk_machine::{directory, wipe};
-use crate::feeds::Counter;
-use crate::hosts::{SECOND, start, start_all, stop_all, with_hosts};
-use crate::logs;
 use devts::Result;
 use devts::sim::{Fault, Machine, World};
+use devts_fixtures::disks::{directory, wipe};
+use devts_fixtures::store::hosts::{start, start_all, start_among, stop_all, with_hosts};
+use devts_fixtures::store::machines::Counter;
+use devts_fixtures::{SECOND, logs};
 use devts_nodes::backup::Backups;
 use devts_store::internal::{StoreOverview, status_within};
 use devts_store::{Store, StoreError, StoreHandle};
@@ -44,8 +44,7 @@ fn clone_of_a_running_node_does_not_start_and_disturbs_nothing() {
 }
 
 async fn start_alone(host: &Machine, seeds: &[&str]) -> Result<StoreHandle<Counter>> {
-    let store = Store::on(directory(host, "store")).machine::<Counter>();
-    Ok(devts::join(seeds.to_vec(), store).expect(1).bind(4000).runtime(host.clone()).await?.into())
+    start_among(host, seeds.to_vec(), 1).await
 }
 
 /// The original is paused while the clone asks for its disk.
@@ -90,11 +89,7 @@ async fn superseded(
     world: &World,
     hosts: &[Machine],
 ) -> Result<(Vec<StoreHandle<Counter>>, StoreHandle<Counter>)> {
-    let start_in_production = async |host: &Machine| -> Result<StoreHandle<Counter>> {
-        let store = Store::on(directory(host, "store")).machine::<Counter>();
-        let node = devts::join("n1:4000,n2:4000,n3:4000", store).expect(3).bind(4000);
-        Ok(node.runtime(host.clone()).await?.into())
-    };
+    let start_in_production = |host| start_among::<Counter>(host, "n1:4000,n2:4000,n3:4000", 3);
     let production = try_join_all(hosts[..3].iter().map(start_in_production)).await?;
     production[0].apply(1).await?;
     let backup = Backups::new(production[0].node()).take().await?;

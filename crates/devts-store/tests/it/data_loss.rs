@@ -1,22 +1,20 @@
 //! Tests of `Store` disks that have lost data, because they were restored from old copies or disk images.
 
-use crate::logs;
-use crate::recovery::must_recover;
-use crate::stores::{leader, start, store_on};
-use crate::workload::completes_within;
 use devts::Result;
 use devts::rt::Runtime;
-use devts::sim::{Disk, Faults, Run, Shared, Sim, seeds};
+use devts::sim::{Faults, Machine, Run, Shared, Sim, seeds};
+use devts_fixtures::disks::{Image, image_of, put_back};
+use devts_fixtures::logs;
+use devts_fixtures::store::recovery::must_recover;
+use devts_fixtures::store::stores::{leader, start, store_on};
+use devts_fixtures::store::workload::{Scripted, completes_within};
 use devts_nodes::backup::Backups;
 use devts_store::internal::{Role, StoreOverview, status_within};
 use devts_store::{RemoteStore, Store, StoreHandle, status};
 use std::time::Duration;
 
-/// A disk image: the names and contents of a host's files.
-type Image = Vec<(String, Vec<u8>)>;
-
-fn disk(run: &Run<Store>, at: usize) -> Disk {
-    run.cluster().machine(at).expect("the host exists").disk()
+fn host(run: &Run<Store>, at: usize) -> Machine {
+    run.cluster().machine(at).expect("the host exists")
 }
 
 /// Lets a node that halts with an error stay down, instead of failing the simulation.
@@ -25,25 +23,6 @@ fn expect_halts(run: &Run<Store>) {
         assert!(matches!(error.downcast_ref(), Some(devts::errors::StopError::Failed { .. })), "{error}");
         false
     });
-}
-
-fn save(disk: &Disk) -> Image {
-    let read = |name: String| {
-        let file = disk.open(&name).expect("the file exists");
-        let mut bytes = vec![0; file.len().expect("the disk is healthy") as usize];
-        file.read_exact_at(0, &mut bytes).expect("the file has this length");
-        (name, bytes)
-    };
-    disk.list().into_iter().map(read).collect()
-}
-
-fn restore_image(disk: &Disk, image: &Image) {
-    disk.list().iter().for_each(|name| disk.remove(name).expect("the file exists"));
-    for (name, bytes) in image {
-        let file = disk.open(name).expect("the disk is healthy");
-        file.append(bytes).expect("the disk has free space");
-        file.sync().expect("the disk is healthy");
-    }
 }
 
 async fn put(run: &Run<Store>, at: usize, value: &str) -> Result {
@@ -60,35 +39,32 @@ async fn get(run: &Run<Store>, at: usize) -> Result<String> {
 #[test]
 #[ignore = "slow"]
 fn leader_repairs_a_follower_that_lost_its_log_tail() {
-    seeds(2).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start);
-        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
-            logs::capture();
-            run.sleep(Duration::from_secs(5)).await;
-            put(&run, 0, "1").await?;
-            let leads = leader(&run).await;
-            let at = (leads + 1) % 3;
-            let other = (leads + 2) % 3;
-            run.sleep(Duration::from_secs(1)).await;
-            run.kill(at);
-            let old = save(&disk(&run, at));
-            run.start(at);
-            run.sleep(Duration::from_secs(5)).await;
-            for number in 2..10 {
-                put(&run, at, &number.to_string()).await?;
-            }
-            run.sleep(Duration::from_secs(1)).await;
-            run.kill(at);
-            restore_image(&disk(&run, at), &old);
-            run.start(at);
-            run.sleep(Duration::from_secs(3)).await;
-            assert_eq!(get(&run, at).await?, "9");
-            assert_eq!(logs::count("has lost writes that it had acknowledged"), 1);
-            run.kill(other);
-            put(&run, leads, "10").await?;
-            run.start(other);
-            Ok(())
-        });
+    Scripted::on(3, start).seeds(2).within(60, async move |run| {
+        logs::capture();
+        run.sleep(Duration::from_secs(5)).await;
+        put(&run, 0, "1").await?;
+        let leads = leader(&run).await;
+        let at = (leads + 1) % 3;
+        let other = (leads + 2) % 3;
+        run.sleep(Duration::from_secs(1)).await;
+        run.kill(at);
+        let old = image_of(&host(&run, at));
+        run.start(at);
+        run.sleep(Duration::from_secs(5)).await;
+        for number in 2..10 {
+            put(&run, at, &number.to_string()).await?;
+        }
+        run.sleep(Duration::from_secs(1)).await;
+        run.kill(at);
+        put_back(&host(&run, at), &old)?;
+        run.start(at);
+        run.sleep(Duration::from_secs(3)).await;
+        assert_eq!(get(&run, at).await?, "9");
+        assert_eq!(logs::count("has lost writes that it had acknowledged"), 1);
+        run.kill(other);
+        put(&run, leads, "10").await?;
+        run.start(other);
+        Ok(())
     });
 }
 
@@ -105,31 +81,28 @@ async fn outdated_image(run: &Run<Store>) -> Result<(usize, usize, usize, Image)
     run.sleep(Duration::from_secs(1)).await;
     let leads = leader(run).await;
     let restored = (leads + 1) % 3;
-    let image = save(&disk(run, restored));
+    let image = image_of(&host(run, restored));
     put(run, leads, "newer").await?;
     Ok((leads, restored, (leads + 2) % 3, image))
 }
 
 #[test]
 fn voter_on_an_old_copy_notices_even_if_only_the_leader_knows() {
-    seeds(2).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start);
-        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
-            let (leads, restored, other, image) = outdated_image(&run).await?;
-            run.kill(other);
-            put(&run, leads, "newest").await?;
-            run.kill(restored);
-            restore_image(&disk(&run, restored), &image);
-            run.start(restored);
-            run.sleep(Duration::from_secs(5)).await;
-            assert_eq!([NOTICED, VOTES_AGAIN].map(logs::count), [1, 1]);
-            run.kill(leads);
-            run.start(other);
-            run.sleep(Duration::from_secs(5)).await;
-            assert_eq!(get(&run, other).await?, "newest");
-            run.start(leads);
-            Ok(())
-        });
+    Scripted::on(3, start).seeds(2).within(60, async move |run| {
+        let (leads, restored, other, image) = outdated_image(&run).await?;
+        run.kill(other);
+        put(&run, leads, "newest").await?;
+        run.kill(restored);
+        put_back(&host(&run, restored), &image)?;
+        run.start(restored);
+        run.sleep(Duration::from_secs(5)).await;
+        assert_eq!([NOTICED, VOTES_AGAIN].map(logs::count), [1, 1]);
+        run.kill(leads);
+        run.start(other);
+        run.sleep(Duration::from_secs(5)).await;
+        assert_eq!(get(&run, other).await?, "newest");
+        run.start(leads);
+        Ok(())
     });
 }
 
@@ -138,32 +111,29 @@ fn voter_on_an_old_copy_notices_even_if_only_the_leader_knows() {
 #[test]
 #[ignore = "slow"]
 fn voter_on_an_old_copy_does_not_help_to_elect_a_lagging_node() {
-    seeds(2).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start);
-        completes_within(sim, 90, async move |run: Run<Store>| -> Result {
-            let (leads, restored, lagging, image) = outdated_image(&run).await?;
-            run.sleep(Duration::from_secs(2)).await;
-            run.kill(lagging);
-            put(&run, leads, "newest").await?;
-            run.kill(leads);
-            run.kill(restored);
-            restore_image(&disk(&run, restored), &image);
-            run.start(restored);
-            run.start(lagging);
-            run.sleep(Duration::from_secs(10)).await;
-            assert!(get(&run, lagging).await.is_err(), "a leader without the last write was elected");
-            assert_eq!([NOTICED, VOTES_AGAIN].map(logs::count), [1, 0]);
-            let node = run.node(restored).expect("the node is running");
-            let voters = status(&node).await.into_iter().filter(|(_, status)| status.as_ref().unwrap().votes);
-            assert_eq!(voters.count(), 1);
-            let overviews = StoreOverview::of_all(&status_within(&node, Duration::from_secs(2)).await);
-            assert_eq!(Vec::from_iter(overviews[0].replicas.iter().map(|row| row.role)), [Role::Voter; 3]);
-            run.start(leads);
-            run.sleep(Duration::from_secs(10)).await;
-            assert_eq!(get(&run, restored).await?, "newest");
-            assert_eq!(logs::count(VOTES_AGAIN), 1);
-            Ok(())
-        });
+    Scripted::on(3, start).seeds(2).within(90, async move |run| {
+        let (leads, restored, lagging, image) = outdated_image(&run).await?;
+        run.sleep(Duration::from_secs(2)).await;
+        run.kill(lagging);
+        put(&run, leads, "newest").await?;
+        run.kill(leads);
+        run.kill(restored);
+        put_back(&host(&run, restored), &image)?;
+        run.start(restored);
+        run.start(lagging);
+        run.sleep(Duration::from_secs(10)).await;
+        assert!(get(&run, lagging).await.is_err(), "a leader without the last write was elected");
+        assert_eq!([NOTICED, VOTES_AGAIN].map(logs::count), [1, 0]);
+        let node = run.node(restored).expect("the node is running");
+        let voters = status(&node).await.into_iter().filter(|(_, status)| status.as_ref().unwrap().votes);
+        assert_eq!(voters.count(), 1);
+        let overviews = StoreOverview::of_all(&status_within(&node, Duration::from_secs(2)).await);
+        assert_eq!(Vec::from_iter(overviews[0].replicas.iter().map(|row| row.role)), [Role::Voter; 3]);
+        run.start(leads);
+        run.sleep(Duration::from_secs(10)).await;
+        assert_eq!(get(&run, restored).await?, "newest");
+        assert_eq!(logs::count(VOTES_AGAIN), 1);
+        Ok(())
     });
 }
 
@@ -191,24 +161,21 @@ fn crashes_and_power_losses_are_not_mistaken_for_an_old_copy() {
 #[test]
 #[ignore = "slow"]
 fn store_is_recovered_if_an_old_copy_leaves_it_without_a_quorum() {
-    seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start);
-        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
-            let (lost, restored, intact, image) = outdated_image(&run).await?;
-            run.sleep(Duration::from_secs(2)).await;
-            for (at, image) in [(lost, Image::new()), (restored, image)] {
-                run.kill(at);
-                restore_image(&disk(&run, at), &image);
-                run.start(at);
-            }
-            run.sleep(Duration::from_secs(5)).await;
-            let backups = Backups::new(store_on(&run, restored).node());
-            let plan = backups.plan_recovery().await?.remove(0);
-            assert_eq!(plan.source().0, store_on(&run, intact).node().id());
-            backups.recover(&plan).await?;
-            assert_eq!(get(&run, lost).await?, "newer");
-            Ok(())
-        });
+    Scripted::on(3, start).within(60, async move |run| {
+        let (lost, restored, intact, image) = outdated_image(&run).await?;
+        run.sleep(Duration::from_secs(2)).await;
+        for (at, image) in [(lost, Image::new()), (restored, image)] {
+            run.kill(at);
+            put_back(&host(&run, at), &image)?;
+            run.start(at);
+        }
+        run.sleep(Duration::from_secs(5)).await;
+        let backups = Backups::new(store_on(&run, restored).node());
+        let plan = backups.plan_recovery().await?.remove(0);
+        assert_eq!(plan.source().0, store_on(&run, intact).node().id());
+        backups.recover(&plan).await?;
+        assert_eq!(get(&run, lost).await?, "newer");
+        Ok(())
     });
 }
 
@@ -217,37 +184,34 @@ fn store_is_recovered_if_an_old_copy_leaves_it_without_a_quorum() {
 #[test]
 #[ignore = "slow"]
 fn node_stops_instead_of_discarding_committed_entries() {
-    seeds(2).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start);
-        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
-            logs::capture();
-            expect_halts(&run);
-            run.sleep(Duration::from_secs(5)).await;
-            put(&run, 0, "1").await?;
-            run.sleep(Duration::from_secs(1)).await;
-            let leads = leader(&run).await;
-            let at = (leads + 1) % 3;
-            let away = (leads + 2) % 3;
-            let old = save(&disk(&run, at));
-            run.kill(away);
-            for number in 2..6 {
-                put(&run, leads, &number.to_string()).await?;
-            }
-            run.sleep(Duration::from_secs(1)).await;
-            run.kill(leads);
-            run.kill(at);
-            restore_image(&disk(&run, at), &old);
-            run.start(at);
-            run.start(away);
-            run.sleep(Duration::from_secs(5)).await;
-            put(&run, at, "other").await?;
-            run.start(leads);
-            run.sleep(Duration::from_secs(5)).await;
-            assert_eq!(logs::count("This node stops to avoid serving inconsistent results"), 1);
-            assert!(run.node(leads).is_none());
-            assert_eq!(get(&run, away).await?, "other");
-            Ok(())
-        });
+    Scripted::on(3, start).seeds(2).within(60, async move |run| {
+        logs::capture();
+        expect_halts(&run);
+        run.sleep(Duration::from_secs(5)).await;
+        put(&run, 0, "1").await?;
+        run.sleep(Duration::from_secs(1)).await;
+        let leads = leader(&run).await;
+        let at = (leads + 1) % 3;
+        let away = (leads + 2) % 3;
+        let old = image_of(&host(&run, at));
+        run.kill(away);
+        for number in 2..6 {
+            put(&run, leads, &number.to_string()).await?;
+        }
+        run.sleep(Duration::from_secs(1)).await;
+        run.kill(leads);
+        run.kill(at);
+        put_back(&host(&run, at), &old)?;
+        run.start(at);
+        run.start(away);
+        run.sleep(Duration::from_secs(5)).await;
+        put(&run, at, "other").await?;
+        run.start(leads);
+        run.sleep(Duration::from_secs(5)).await;
+        assert_eq!(logs::count("This node stops to avoid serving inconsistent results"), 1);
+        assert!(run.node(leads).is_none());
+        assert_eq!(get(&run, away).await?, "other");
+        Ok(())
     });
 }
 
@@ -270,11 +234,11 @@ fn hosts_restored_from_different_images_converge_on_the_newest() {
                     store_on(&run, 0).put(format!("key/{}", number % 10), value).await?;
                 }
                 run.sleep(Duration::from_secs(1)).await;
-                images.push(save(&disk(&run, at)));
+                images.push(image_of(&host(&run, at)));
             }
             (0..3).for_each(|at| run.kill(at));
             for (at, image) in images.iter().enumerate() {
-                restore_image(&disk(&run, at), image);
+                put_back(&host(&run, at), image)?;
                 run.start(at);
             }
             run.sleep(Duration::from_secs(10)).await;
@@ -307,14 +271,14 @@ fn node_stops_when_its_map_diverges_from_the_majority() {
             put(&run, 0, "1").await?;
             run.sleep(Duration::from_secs(1)).await;
             (0..3).for_each(|at| run.kill(at));
-            let old = [1, 2].map(|at| save(&disk(&run, at)));
+            let old = [1, 2].map(|at| image_of(&host(&run, at)));
             (0..3).for_each(|at| run.start(at));
             run.sleep(Duration::from_secs(5)).await;
             put(&run, 0, "first").await?;
             run.sleep(Duration::from_secs(1)).await;
             (0..3).for_each(|at| run.kill(at));
             for (at, old) in [1, 2].into_iter().zip(&old) {
-                restore_image(&disk(&run, at), old);
+                put_back(&host(&run, at), old)?;
                 run.start(at);
             }
             run.sleep(Duration::from_secs(5)).await;
@@ -334,34 +298,30 @@ fn node_stops_when_its_map_diverges_from_the_majority() {
 #[test]
 #[ignore = "slow"]
 fn new_store_is_restored_from_a_backup_on_one_node() {
-    seeds(2).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start);
-        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
-            run.sleep(Duration::from_secs(5)).await;
-            put(&run, 0, "1").await?;
-            let node = run.node(1).expect("the node is running");
-            let backup =
-                RemoteStore::new(&node, run.node(2).expect("the node is running").id()).backup().await?;
-            let last = StoreHandle::from(node).put("b", "later").await?;
-            (0..3).for_each(|at| run.kill(at));
-            for at in 0..3 {
-                restore_image(&disk(&run, at), &Image::new());
-                if at == 1 {
-                    let machine = run.cluster().machine(at).expect("the host exists");
-                    let file = Runtime::disk(&machine, "store".as_ref())?.open("backup")?;
-                    file.write_at(0, &backup)?;
-                    file.sync()?;
-                }
-                run.start(at);
+    Scripted::on(3, start).seeds(2).within(60, async move |run| {
+        run.sleep(Duration::from_secs(5)).await;
+        put(&run, 0, "1").await?;
+        let node = run.node(1).expect("the node is running");
+        let backup = RemoteStore::new(&node, run.node(2).expect("the node is running").id()).backup().await?;
+        let last = StoreHandle::from(node).put("b", "later").await?;
+        (0..3).for_each(|at| run.kill(at));
+        for at in 0..3 {
+            put_back(&host(&run, at), &Image::new())?;
+            if at == 1 {
+                let machine = run.cluster().machine(at).expect("the host exists");
+                let file = Runtime::disk(&machine, "store".as_ref())?.open("backup")?;
+                file.write_at(0, &backup)?;
+                file.sync()?;
             }
-            run.sleep(Duration::from_secs(5)).await;
-            for at in 0..3 {
-                assert_eq!(get(&run, at).await?, "1");
-            }
-            let store = store_on(&run, 2);
-            assert_eq!(store.get("b").await?, None);
-            assert!(store.put("b", "new").await? > last, "fencing tokens must increase across a restore");
-            Ok(())
-        });
+            run.start(at);
+        }
+        run.sleep(Duration::from_secs(5)).await;
+        for at in 0..3 {
+            assert_eq!(get(&run, at).await?, "1");
+        }
+        let store = store_on(&run, 2);
+        assert_eq!(store.get("b").await?, None);
+        assert!(store.put("b", "new").await? > last, "fencing tokens must increase across a restore");
+        Ok(())
     });
 }

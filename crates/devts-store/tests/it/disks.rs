@@ -1,13 +1,13 @@
 //! Tests of `Store` disks that are duplicated, replaced, removed or failing.
 
-use crate::logs;
-use crate::stores::{leader, start, store_on};
-use crate::workload::completes_within;
 use devts::FeedItem;
 use devts::remote::Names;
 use devts::rt::Runtime;
 use devts::sim::{Fault, Machine, MachineId, Place, Run, Shared, Sim, World, seeds};
 use devts::{Builder, NodeHandle, Result};
+use devts_fixtures::logs;
+use devts_fixtures::store::stores::{leader, start, store_on};
+use devts_fixtures::store::workload::{Scripted, completes_within};
 use devts_store::{Change, Store, StoreHandle, Versioned, status};
 use futures_util::future::try_join_all;
 use std::time::Duration;
@@ -174,22 +174,19 @@ fn votes_return_to_the_original_nodes_before_a_scale_down() {
 #[test]
 #[ignore = "slow"]
 fn quorum_loss_is_logged_with_the_missing_voters() {
-    seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start);
-        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
-            logs::capture();
-            run.sleep(Duration::from_secs(5)).await;
-            let store = store_on(&run, 0);
-            store.put("a", "1").await?;
-            let names = [1, 2].map(|at| Names::among([]).of(run.node(at).expect("the node is running").id()));
-            (1..3).for_each(|at| run.kill(at));
-            let error = store.get("a").await.unwrap_err().to_string();
-            assert!(error.contains("start them again"), "{error}");
-            let line = |name| format!("these are missing: node {name} at ");
-            assert!(names.iter().any(|name| logs::count(&line(name)) == 1), "{names:?}");
-            (1..3).for_each(|at| run.start(at));
-            Ok(())
-        });
+    Scripted::on(3, start).within(60, async move |run| {
+        logs::capture();
+        run.sleep(Duration::from_secs(5)).await;
+        let store = store_on(&run, 0);
+        store.put("a", "1").await?;
+        let names = [1, 2].map(|at| Names::among([]).of(run.node(at).expect("the node is running").id()));
+        (1..3).for_each(|at| run.kill(at));
+        let error = store.get("a").await.unwrap_err().to_string();
+        assert!(error.contains("start them again"), "{error}");
+        let line = |name| format!("these are missing: node {name} at ");
+        assert!(names.iter().any(|name| logs::count(&line(name)) == 1), "{names:?}");
+        (1..3).for_each(|at| run.start(at));
+        Ok(())
     });
 }
 

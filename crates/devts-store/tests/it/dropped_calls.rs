@@ -1,8 +1,9 @@
 //! A node stops working on the calls of a client that no longer waits for them.
 
 use crate::disk_machine::Instance;
-use crate::hosts::{SECOND, with_hosts};
 use crate::overload::{disk_machine, remote};
+use devts_fixtures::SECOND;
+use devts_fixtures::store::hosts::with_hosts;
 use futures_util::future::join_all;
 
 #[test]

@@ -1,19 +1,19 @@
 //! Elections that must succeed, and elections that must not start.
 
-use crate::hosts::{SECOND, start_all, stop_all, with_hosts};
 use crate::leader_changes::leader;
-use crate::mixed_versions::{Order, Stock};
 use crate::placement::{own_status, start_with};
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{self, Fault, World};
+use devts_fixtures::store::hosts::{start_all, stop_all, with_hosts};
+use devts_fixtures::store::machines::{Order, Stock};
+use devts_fixtures::{MILLISECOND, SECOND, wait_while};
 use devts_store::StoreHandle;
 use futures_util::future::{Either, join, join_all, select, try_join};
 use std::ops::Range;
 use std::pin::pin;
 use std::time::Duration;
 
-const MILLISECOND: Duration = Duration::from_millis(1);
 /// The round trips and fsyncs from the death of a leader to the next write. It leaves no time to wait for a
 /// redial backoff, for a tick or for the second voter.
 const FAILOVER: Duration = Duration::from_millis(60);
@@ -37,9 +37,7 @@ async fn wait_for_final_configuration(world: &World, old: &sim::Machine) {
     };
     for _ in 0..2 {
         let before = log();
-        while log() == before {
-            world.sleep(MILLISECOND).await;
-        }
+        wait_while(world, MILLISECOND, || log() == before).await;
     }
 }
 

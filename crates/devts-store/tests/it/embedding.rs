@@ -1,11 +1,11 @@
 //! A store inside another library: settings in code, a status that waits for no peer, and quick restarts.
 
-use crate::hosts::{SECOND, with_hosts};
-use crate::logs;
-use crate::mixed_versions::{Order, Stock};
 use crate::placement::{NEVER, start_all};
 use devts::sim::{self, Fault};
 use devts::{Process, Result};
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::store::machines::{Order, Stock};
+use devts_fixtures::{SECOND, logs};
 use devts_nodes::Services;
 use devts_store::{Store, StoreError, StoreHandle};
 
@@ -141,7 +141,6 @@ fn status_and_voters_wait_for_no_peer() {
 #[test]
 fn messages_name_variables_only_if_the_process_has_read_them() {
     with_hosts(5, async |world, hosts| {
-        logs::capture();
         let in_code = Process::new(()).with_runtime(hosts[0].clone());
         Services::builder().bootstrap(false).start(&in_code).await?;
         world.sleep(20 * SECOND).await;

@@ -1,10 +1,10 @@
 //! Tests that a program can tell why a call was refused, and why its node has stopped.
 
 use crate::disk_machine::Instance;
-use crate::hosts::{SECOND, start_all, with_hosts};
-use crate::logs;
 use devts::Error;
 use devts::errors::StopError;
+use devts_fixtures::store::hosts::{start_all, with_hosts};
+use devts_fixtures::{SECOND, logs};
 use devts_store::{At, InvalidKind, Machine, StoreError};
 use serde::{Deserialize, Serialize};
 

@@ -1,10 +1,11 @@
 //! Tests a restore during which the store's directory cannot be listed once, as when descriptors run out.
 
-use crate::disk_machine::{directory, power_cycle};
-use crate::hosts::{SECOND, with_hosts};
 use devts::Result;
-use devts::rt::{Disk, File, Lock};
+use devts::rt::{Disk, File};
 use devts::sim::{Machine, Shared};
+use devts_fixtures::disks::{directory, power_cycle};
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::{SECOND, forward};
 use devts_nodes::backup::Backups;
 use devts_store::{Store, StoreHandle};
 use std::io;
@@ -18,9 +19,7 @@ struct FlakyDisk {
 }
 
 impl Disk for FlakyDisk {
-    fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
-        self.inner.open(name)
-    }
+    forward!(inner: open, remove, rename, sync, lock);
 
     fn open_read_only(&self, name: &str) -> io::Result<Box<dyn File>> {
         self.inner.open_read_only(name)
@@ -31,22 +30,6 @@ impl Disk for FlakyDisk {
             1 => Err(io::Error::other("too many open files")),
             _ => self.inner.list(),
         }
-    }
-
-    fn remove(&self, name: &str) -> io::Result<()> {
-        self.inner.remove(name)
-    }
-
-    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.inner.rename(from, to)
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        self.inner.sync()
-    }
-
-    fn lock(&self, name: &str) -> io::Result<Lock> {
-        self.inner.lock(name)
     }
 }
 

@@ -1,11 +1,11 @@
 //! Tests of `Store` under one specific fault at a time: what keeps working, and how quickly it recovers.
 
 use crate::lease_work::{Work, all_compete, check_mutual_exclusion};
-use crate::logs;
-use crate::stores::{leader, start, store_on};
-use crate::workload::completes_within;
 use devts::sim::{Fault, Faults, MachineId, Place, Run, Shared, Sim, seeds};
 use devts::{Builder, Result};
+use devts_fixtures::store::stores::{leader, start, store_on};
+use devts_fixtures::store::workload::{Scripted, completes_within};
+use devts_fixtures::{MILLISECOND, logs, slow_link, wait_while};
 use devts_store::{Leases, Store, StoreError, StoreHandle, leases, status};
 use futures_util::future::{join, join_all};
 use std::collections::BTreeSet;
@@ -16,32 +16,24 @@ use std::time::Duration;
 /// succeeding, even through the node with the full disk.
 #[test]
 fn one_full_disk_does_not_block_writes() {
-    seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start);
-        completes_within(sim, 90, async move |run: Run<Store>| {
-            store_on(&run, 0).put("founded", "").await?;
-            for node in 0..3 {
-                let writers = [node, node + 1].map(|at| store_on(&run, at % 3));
-                run.apply(&Fault::DiskFull { node: MachineId(node), full: true })?;
-                for number in 0..20 {
-                    let started = run.now();
-                    while let Err(error) =
-                        writers[number % 2].put(format!("key/{number}"), vec![0; 10_000]).await
-                    {
-                        run.note(format_args!("{error}"));
-                    }
-                    let took = run.now() - started;
-                    assert!(
-                        took < Duration::from_secs(6),
-                        "a write took {took:?} while n{} is full",
-                        node + 1
-                    );
+    Scripted::on(3, start).within(90, async move |run| {
+        store_on(&run, 0).put("founded", "").await?;
+        for node in 0..3 {
+            let writers = [node, node + 1].map(|at| store_on(&run, at % 3));
+            run.apply(&Fault::DiskFull { node: MachineId(node), full: true })?;
+            for number in 0..20 {
+                let started = run.now();
+                while let Err(error) = writers[number % 2].put(format!("key/{number}"), vec![0; 10_000]).await
+                {
+                    run.note(format_args!("{error}"));
                 }
-                run.apply(&Fault::DiskFull { node: MachineId(node), full: false })?;
-                run.sleep(Duration::from_secs(5)).await;
+                let took = run.now() - started;
+                assert!(took < Duration::from_secs(6), "a write took {took:?} while n{} is full", node + 1);
             }
-            Ok(())
-        });
+            run.apply(&Fault::DiskFull { node: MachineId(node), full: false })?;
+            run.sleep(Duration::from_secs(5)).await;
+        }
+        Ok(())
     });
 }
 
@@ -78,26 +70,23 @@ fn checkpoints_on_slow_disks_do_not_delay_writes() {
 #[test]
 #[ignore = "slow"]
 fn leader_without_acknowledging_followers_reports_no_quorum() {
-    seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start);
-        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
-            store_on(&run, 0).put("founded", "").await?;
-            let at = leader(&run).await;
-            let store = store_on(&run, at);
-            let fill = |full| -> Result {
-                for next in 1..3 {
-                    run.apply(&Fault::DiskFull { node: MachineId((at + next) % 3), full })?;
-                }
-                Ok(())
-            };
-            fill(true)?;
-            while store.put("a", vec![0; 10_000]).await.is_ok() {}
-            assert!(matches!(leases(store.node()).await?, Some(Leases::LastKnown(_))));
-            fill(false)?;
-            leader(&run).await;
-            store.put("a", "").await?;
+    Scripted::on(3, start).within(60, async move |run| {
+        store_on(&run, 0).put("founded", "").await?;
+        let at = leader(&run).await;
+        let store = store_on(&run, at);
+        let fill = |full| -> Result {
+            for next in 1..3 {
+                run.apply(&Fault::DiskFull { node: MachineId((at + next) % 3), full })?;
+            }
             Ok(())
-        });
+        };
+        fill(true)?;
+        while store.put("a", vec![0; 10_000]).await.is_ok() {}
+        assert!(matches!(leases(store.node()).await?, Some(Leases::LastKnown(_))));
+        fill(false)?;
+        leader(&run).await;
+        store.put("a", "").await?;
+        Ok(())
     });
 }
 
@@ -142,34 +131,29 @@ fn user_writes_do_not_starve_lease_renewals() {
 /// The leader leaves, and the lease holder stops before a new leader is elected.
 #[test]
 fn stopping_node_releases_its_lease_even_without_a_leader() {
-    seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start);
-        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
-            store_on(&run, 0).put("founded", "").await?;
-            let at = leader(&run).await;
-            let [owner, next] = [1, 2].map(|next| run.node((at + next) % 3).expect("the node is running"));
-            let work = Shared::<u32>::default();
-            for node in [&owner, &next] {
-                let work = work.clone();
-                StoreHandle::from(node.clone()).lease("job").duration(Duration::from_secs(30)).spawn(
-                    async move |_lease| {
-                        work.with(|work| *work += 1);
-                        pending().await
-                    },
-                );
-                run.sleep(Duration::from_secs(1)).await;
-            }
-            assert_eq!(work.get(), 1);
-            run.node(at).expect("the node is running").stop().await?;
-            while owner.view().len() == 3 {
-                run.sleep(Duration::from_millis(10)).await;
-            }
-            owner.stop().await?;
-            run.start(at);
-            run.sleep(Duration::from_secs(10)).await;
-            assert_eq!(work.get(), 2, "the other node must take over before the lease expires");
-            Ok(())
-        });
+    Scripted::on(3, start).within(60, async move |run| {
+        store_on(&run, 0).put("founded", "").await?;
+        let at = leader(&run).await;
+        let [owner, next] = [1, 2].map(|next| run.node((at + next) % 3).expect("the node is running"));
+        let work = Shared::<u32>::default();
+        for node in [&owner, &next] {
+            let work = work.clone();
+            StoreHandle::from(node.clone()).lease("job").duration(Duration::from_secs(30)).spawn(
+                async move |_lease| {
+                    work.with(|work| *work += 1);
+                    pending().await
+                },
+            );
+            run.sleep(Duration::from_secs(1)).await;
+        }
+        assert_eq!(work.get(), 1);
+        run.node(at).expect("the node is running").stop().await?;
+        wait_while(run.cluster().world(), Duration::from_millis(10), || owner.view().len() == 3).await;
+        owner.stop().await?;
+        run.start(at);
+        run.sleep(Duration::from_secs(10)).await;
+        assert_eq!(work.get(), 2, "the other node must take over before the lease expires");
+        Ok(())
     });
 }
 
@@ -253,30 +237,27 @@ fn graceful_stop_warns_only_of_a_lost_quorum() {
 #[test]
 #[ignore = "slow"]
 fn unreplicated_writes_of_a_deposed_leader_are_retried() {
-    seeds(2).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start);
-        completes_within(sim, 30, async move |run: Run<Store>| -> Result {
-            let ends = Shared::<u64>::default();
-            let node = run.node(0).expect("the node is running");
-            StoreHandle::from(node.clone()).put("founded", "").await?;
-            let at = leader(&run).await;
-            let others = [(at + 1) % 3, (at + 2) % 3].map(MachineId);
-            run.apply(&Fault::partition([MachineId(at)], others))?;
-            for number in 0..200 {
-                let run = run.clone();
-                let ends = ends.clone();
-                run.clone().spawn(async move {
-                    store_on(&run, at).put(format!("key/{number}"), "").await?;
-                    ends.with(|ends| *ends += 1);
-                    Ok(())
-                });
-            }
-            run.sleep(Duration::from_millis(3500)).await;
-            run.apply(&Fault::Heal)?;
-            run.sleep(Duration::from_secs(3)).await;
-            assert_eq!(ends.get(), 200, "every write must complete");
-            Ok(())
-        });
+    Scripted::on(3, start).seeds(2).within(30, async move |run| {
+        let ends = Shared::<u64>::default();
+        let node = run.node(0).expect("the node is running");
+        StoreHandle::from(node.clone()).put("founded", "").await?;
+        let at = leader(&run).await;
+        let others = [(at + 1) % 3, (at + 2) % 3].map(MachineId);
+        run.apply(&Fault::partition([MachineId(at)], others))?;
+        for number in 0..200 {
+            let run = run.clone();
+            let ends = ends.clone();
+            run.clone().spawn(async move {
+                store_on(&run, at).put(format!("key/{number}"), "").await?;
+                ends.with(|ends| *ends += 1);
+                Ok(())
+            });
+        }
+        run.sleep(Duration::from_millis(3500)).await;
+        run.apply(&Fault::Heal)?;
+        run.sleep(Duration::from_secs(3)).await;
+        assert_eq!(ends.get(), 200, "every write must complete");
+        Ok(())
     });
 }
 
@@ -361,44 +342,41 @@ fn suspended_holder_does_not_resume_its_work() {
 #[test]
 #[ignore = "slow"]
 fn slow_disks_cause_no_election_and_no_lease_loss() {
-    seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start);
-        completes_within(sim, 150, async move |run: Run<Store>| -> Result {
-            logs::capture();
-            let all = Shared::<Work>::default();
-            for at in 0..3 {
-                let all = all.clone();
-                let node = run.node(at).expect("the node is running");
-                StoreHandle::from(node.clone()).lease("job").spawn(async move |lease| {
-                    loop {
-                        all.with(|work| (work.fence, work.steps) = (lease.fence(), work.steps + 1));
-                        node.sleep(Duration::from_secs(1)).await;
-                    }
-                });
-            }
-            run.sleep(Duration::from_secs(20)).await;
-            let term = async || -> Result<u64> {
-                let known = status(&run.node(0).expect("the node is running")).await.into_iter();
-                Ok(known.filter_map(|(_, status)| Some(status.ok()?.term)).max().unwrap_or(0))
-            };
-            let before = term().await?;
-            let fence = all.with(|work| work.fence);
-            for at in 0..3 {
-                // An fsync takes a second.
-                run.cluster().machine(at).expect("the host exists").disk().set_speed(Some(4096));
-            }
-            run.sleep(Duration::from_secs(100)).await;
-            assert_eq!((term().await?, all.with(|work| work.fence)), (before, fence));
-            assert!(all.with(|work| work.steps) > 100);
-            assert_eq!(logs::count("the store's disk is slow: a write took 1.0s"), 3);
-            let node = run.node(0).expect("the node is running");
-            assert!(node.why(node.id()).await?.to_string().contains("the store's disk is slow"));
-            assert_eq!(logs::count("has lost writes that it had acknowledged"), 0);
-            for at in 0..3 {
-                run.cluster().machine(at).expect("the host exists").disk().set_speed(None);
-            }
-            Ok(())
-        });
+    Scripted::on(3, start).within(150, async move |run| {
+        logs::capture();
+        let all = Shared::<Work>::default();
+        for at in 0..3 {
+            let all = all.clone();
+            let node = run.node(at).expect("the node is running");
+            StoreHandle::from(node.clone()).lease("job").spawn(async move |lease| {
+                loop {
+                    all.with(|work| (work.fence, work.steps) = (lease.fence(), work.steps + 1));
+                    node.sleep(Duration::from_secs(1)).await;
+                }
+            });
+        }
+        run.sleep(Duration::from_secs(20)).await;
+        let term = async || -> Result<u64> {
+            let known = status(&run.node(0).expect("the node is running")).await.into_iter();
+            Ok(known.filter_map(|(_, status)| Some(status.ok()?.term)).max().unwrap_or(0))
+        };
+        let before = term().await?;
+        let fence = all.with(|work| work.fence);
+        for at in 0..3 {
+            // An fsync takes a second.
+            run.cluster().machine(at).expect("the host exists").disk().set_speed(Some(4096));
+        }
+        run.sleep(Duration::from_secs(100)).await;
+        assert_eq!((term().await?, all.with(|work| work.fence)), (before, fence));
+        assert!(all.with(|work| work.steps) > 100);
+        assert_eq!(logs::count("the store's disk is slow: a write took 1.0s"), 3);
+        let node = run.node(0).expect("the node is running");
+        assert!(node.why(node.id()).await?.to_string().contains("the store's disk is slow"));
+        assert_eq!(logs::count("has lost writes that it had acknowledged"), 0);
+        for at in 0..3 {
+            run.cluster().machine(at).expect("the host exists").disk().set_speed(None);
+        }
+        Ok(())
     });
 }
 
@@ -473,24 +451,21 @@ fn leader_stops_promptly_under_write_load() {
 #[test]
 #[ignore = "slow"]
 fn paused_follower_does_not_trigger_an_election() {
-    seeds(4).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start);
-        completes_within(sim, 40, async move |run: Run<Store>| -> Result {
-            store_on(&run, 0).put("founded", "").await?;
-            let at = leader(&run).await;
-            for number in 1..=6 {
-                let node = MachineId((at + number) % 3);
-                let time = Duration::from_millis(1500 + run.below(1000));
-                if node.0 != at {
-                    run.apply(&Fault::Pause { node, time })?;
-                    run.sleep(Duration::from_secs(5)).await;
-                }
+    Scripted::on(3, start).seeds(4).within(40, async move |run| {
+        store_on(&run, 0).put("founded", "").await?;
+        let at = leader(&run).await;
+        for number in 1..=6 {
+            let node = MachineId((at + number) % 3);
+            let time = Duration::from_millis(1500 + run.below(1000));
+            if node.0 != at {
+                run.apply(&Fault::Pause { node, time })?;
+                run.sleep(Duration::from_secs(5)).await;
             }
-            for (id, status) in status(&run.node(at).expect("the node is running")).await {
-                assert_eq!(status?.term, 1, "node {id} saw an unexpected election");
-            }
-            Ok(())
-        });
+        }
+        for (id, status) in status(&run.node(at).expect("the node is running")).await {
+            assert_eq!(status?.term, 1, "node {id} saw an unexpected election");
+        }
+        Ok(())
     });
 }
 
@@ -498,42 +473,33 @@ fn paused_follower_does_not_trigger_an_election() {
 #[test]
 #[ignore = "slow"]
 fn slow_snapshot_transfer_does_not_trigger_an_election() {
-    seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start);
-        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
-            let store = store_on(&run, 0);
-            store.put("founded", "").await?;
-            let at = leader(&run).await;
-            let away = (at + 1) % 3;
-            let store = store_on(&run, at);
-            run.kill(away);
-            run.sleep(Duration::from_secs(2)).await;
-            let mut last = 0;
-            for number in 0..18 {
-                last = store.put(format!("key/{}", number % 6), vec![0; 1 << 20]).await?;
+    Scripted::on(3, start).within(60, async move |run| {
+        let store = store_on(&run, 0);
+        store.put("founded", "").await?;
+        let at = leader(&run).await;
+        let away = (at + 1) % 3;
+        let store = store_on(&run, at);
+        run.kill(away);
+        run.sleep(Duration::from_secs(2)).await;
+        let mut last = 0;
+        for number in 0..18 {
+            last = store.put(format!("key/{}", number % 6), vec![0; 1 << 20]).await?;
+        }
+        run.apply(&slow_link(MachineId(at), MachineId(away), MILLISECOND, Some(1 << 20)))?;
+        run.start(away);
+        loop {
+            run.sleep(Duration::from_millis(100)).await;
+            let known = status(store.node()).await;
+            for (id, status) in &known {
+                let term = status.as_ref().map_or(1, |status| status.term);
+                assert!(term <= 1, "node {id} saw an unexpected election");
             }
-            let from = MachineId(at).into();
-            let to = MachineId(away).into();
-            let latency = Duration::from_millis(1);
-            let jitter = Duration::ZERO;
-            run.apply(&Fault::Slow { from, to, both: true, latency, jitter, rate: Some(1 << 20) })?;
-            run.start(away);
-            loop {
-                run.sleep(Duration::from_millis(100)).await;
-                let known = status(store.node()).await;
-                for (id, status) in &known {
-                    let term = status.as_ref().map_or(1, |status| status.term);
-                    assert!(term <= 1, "node {id} saw an unexpected election");
-                }
-                if known.len() == 3
-                    && known
-                        .iter()
-                        .all(|(_, status)| status.as_ref().is_ok_and(|status| status.applied >= last))
-                {
-                    break;
-                }
+            if known.len() == 3
+                && known.iter().all(|(_, status)| status.as_ref().is_ok_and(|status| status.applied >= last))
+            {
+                break;
             }
-            Ok(())
-        });
+        }
+        Ok(())
     });
 }

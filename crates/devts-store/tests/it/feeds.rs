@@ -1,24 +1,11 @@
 //! Tests that each feed of a store tells its reader when a restore has replaced the history.
 
 use crate::disk_machine::Instance;
-use crate::hosts::{start_all, with_hosts};
 use devts::FeedItem::{Item, Lagged};
+use devts_fixtures::store::hosts::{start_all, with_hosts};
+use devts_fixtures::store::machines::Counter;
 use devts_nodes::backup::Backups;
-use devts_store::{At, Machine, StoreError};
-use serde::{Deserialize, Serialize};
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Counter(pub(crate) u64);
-
-impl Machine for Counter {
-    const NAME: &'static str = "counter";
-    type Command = u64;
-    type Reply = ();
-
-    fn apply(&mut self, amount: u64, _: &mut At) {
-        self.0 += amount;
-    }
-}
+use devts_store::StoreError;
 
 #[test]
 fn cursor_of_a_command_that_a_restore_has_undone_is_refused_on_every_node_for_good() {

@@ -1,7 +1,8 @@
 //! Tests of the id that a replica keeps across restarts.
 
-use crate::disk_machine::{Instance, power_cycle};
-use crate::hosts::with_hosts;
+use crate::disk_machine::Instance;
+use devts_fixtures::disks::power_cycle;
+use devts_fixtures::store::hosts::with_hosts;
 
 #[test]
 fn leader_is_named_by_the_disk_id_of_its_node_which_survives_a_restart() {

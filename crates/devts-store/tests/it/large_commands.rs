@@ -1,13 +1,14 @@
 //! Commands of more than 1 MiB, and calls with their own timeout.
 
 use crate::disk_machine::backups::throttle;
-use crate::hosts::{SECOND, start, start_all, with_hosts};
 use crate::leader_changes::leader;
-use crate::mixed_versions::{Order, Stock};
 use crate::placement::own_status;
 use bytes::Bytes;
 use devts::Result;
 use devts::sim::{self, Fault, World};
+use devts_fixtures::SECOND;
+use devts_fixtures::store::hosts::{start, start_all, with_hosts};
+use devts_fixtures::store::machines::{Order, Stock};
 use devts_nodes::backup::Backups;
 use devts_store::{At, Machine, StoreError};
 use futures_util::future::{join, try_join_all};

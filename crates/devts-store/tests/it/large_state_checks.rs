@@ -1,9 +1,9 @@
 //! Plants each mistake that compactions find in a large state, after compactions that have found none.
 
-use crate::hosts::{SECOND, start, start_all, stop_all, with_hosts};
-use crate::logs;
 use bytes::Bytes;
 use devts::Result;
+use devts_fixtures::store::hosts::{start, start_all, stop_all, with_hosts};
+use devts_fixtures::{SECOND, logs};
 use devts_store::{At, Machine, StoreError, StoreHandle};
 use futures_util::future::try_join3;
 use serde::de::DeserializeOwned;
@@ -169,7 +169,6 @@ fn rollback_of_a_large_state_is_refused_only_once_it_would_lose_a_field() {
 fn field_that_is_not_serialized_is_reported_in_a_busy_state_of_20_mb() {
     const PAGES: u32 = 20;
     with_hosts(4, async |world, hosts| {
-        logs::capture();
         let stores = start_all::<Archive<NotedRecord>>(&hosts[..3]).await?;
         write_pages(&stores[0], PAGES).await?;
         stores[0].apply(Change::SetDiscount(1)).await?;

@@ -1,18 +1,17 @@
 //! Tests of a state machine that is larger than the message limit: on disk, in snapshots and in backups.
 
-use crate::logs;
-use crate::stores::leader;
-use crate::workload::completes_within;
 use bytes::Bytes;
-use devts::Result;
 use devts::rt::Runtime;
-use devts::sim::{Disk, Fault, MachineId, Run, Shared, Sim, seeds};
+use devts::sim::{Disk, Fault, MachineId, Place, Run, Sim, seeds};
+use devts::{Builder, Result};
+use devts_fixtures::store::stores::{leader, replaceable, store_on};
+use devts_fixtures::store::workload::completes_within;
+use devts_fixtures::{MILLISECOND, SECOND, logs, slow_link, wait_while};
 use devts_store::{At, Machine, RemoteStore, Store, StoreHandle, status};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
 /// The number and the size of the pages in the state.
 const PAGES: u8 = 20;
 const PAGE: usize = 1_000_000;
@@ -39,20 +38,9 @@ fn page(number: u8) -> Bytes {
     (0..=250).map(|byte| byte ^ number).collect::<Vec<u8>>().repeat(PAGE / 251).into()
 }
 
-/// Starts three nodes. Incrementing a node's entry in the result gives it an empty disk at its next start.
-fn replaceable(sim: &mut Sim<Store<Book>>) -> Shared<[u32; 3]> {
-    let disks = Shared::<[u32; 3]>::default();
-    let used = disks.clone();
-    sim.joining(3, move |place| {
-        let directory = format!("store-{}", used.with(|disks| disks[place.node()]));
-        let disk = place.runtime().disk(directory.as_ref()).expect("simulated disks always open");
-        devts::join(place.seeds(), Store::on(disk).machine::<Book>()).expect(3)
-    });
-    disks
-}
-
-fn store_on(run: &Run<Store<Book>>, at: usize) -> StoreHandle<Book> {
-    StoreHandle::from(run.node(at).expect("the node is running"))
+fn start(place: &Place, directory: &str) -> Builder<Store<Book>> {
+    let disk = place.runtime().disk(directory.as_ref()).expect("simulated disks always open");
+    devts::join(place.seeds(), Store::on(disk).machine::<Book>()).expect(3)
 }
 
 async fn fill(store: &StoreHandle<Book>) -> Result {
@@ -74,18 +62,14 @@ async fn writes(store: StoreHandle<Book>) -> Result<Option<u64>> {
 #[ignore = "slow"]
 fn large_snapshot_is_sent_only_once_under_continuous_writes() {
     seeds(1).check(|sim: &mut Sim<Store<Book>>| {
-        let disks = replaceable(sim);
+        let disks = replaceable(sim, start);
         completes_within(sim, 60, async move |run: Run<Store<Book>>| -> Result {
             fill(&store_on(&run, 0)).await?;
             logs::capture();
             let at = leader(&run).await;
             let new = (at + 1) % 3;
             let store = store_on(&run, at);
-            let from = MachineId(at).into();
-            let to = MachineId(new).into();
-            let latency = Duration::from_millis(1);
-            let jitter = Duration::ZERO;
-            run.apply(&Fault::Slow { from, to, both: true, latency, jitter, rate: Some(3 << 20) })?;
+            run.apply(&slow_link(MachineId(at), MachineId(new), MILLISECOND, Some(3 << 20)))?;
             run.kill(new);
             disks.with(|disks| disks[new] += 1);
             run.start(new);
@@ -117,7 +101,7 @@ fn large_snapshot_is_sent_only_once_under_continuous_writes() {
 /// leader needs the follower for its quorum, so no write succeeds until its own snapshot has arrived.
 fn lose_leader_during_snapshot(fault: fn(MachineId) -> Fault, limit: Duration) {
     seeds(2).check(|sim: &mut Sim<Store<Book>>| {
-        replaceable(sim);
+        replaceable(sim, start);
         completes_within(sim, 90, async move |run: Run<Store<Book>>| -> Result {
             store_on(&run, 0).apply((0, page(0))).await?;
             let at = leader(&run).await;
@@ -128,11 +112,7 @@ fn lose_leader_during_snapshot(fault: fn(MachineId) -> Fault, limit: Duration) {
                 run.sleep(SECOND / 2).await;
             }
             logs::capture();
-            let from = MachineId(at).into();
-            let to = MachineId(lagging).into();
-            let latency = Duration::from_millis(1);
-            let jitter = Duration::ZERO;
-            run.apply(&Fault::Slow { from, to, both: true, latency, jitter, rate: Some(1 << 20) })?;
+            run.apply(&slow_link(MachineId(at), MachineId(lagging), MILLISECOND, Some(1 << 20)))?;
             run.start(lagging);
             while logs::count("sending the state of `book`") == 0 {
                 run.sleep(SECOND / 100).await;
@@ -170,7 +150,7 @@ fn large_snapshot_is_persisted_despite_disk_faults() {
         [|_| {}, |disk| disk.set_capacity(Some(disk.used() + 3_000_000)), Disk::fail_next_sync];
     for fault in faults {
         seeds(1).check(move |sim: &mut Sim<Store<Book>>| {
-            let disks = replaceable(sim);
+            let disks = replaceable(sim, start);
             completes_within(sim, 60, async move |run: Run<Store<Book>>| -> Result {
                 for number in 0..6 {
                     store_on(&run, 0).apply((number, page(number))).await?;
@@ -183,9 +163,7 @@ fn large_snapshot_is_persisted_despite_disk_faults() {
                 run.kill(new);
                 disks.with(|disks| disks[new] += 1);
                 run.start(new);
-                while snapshots() == before {
-                    run.sleep(Duration::from_millis(1)).await;
-                }
+                wait_while(run.cluster().world(), Duration::from_millis(1), || snapshots() == before).await;
                 fault(&disk);
                 run.sleep(3 * SECOND).await;
                 disk.set_capacity(None);
@@ -207,7 +185,7 @@ fn large_snapshot_is_persisted_despite_disk_faults() {
 #[ignore = "slow"]
 fn large_state_is_restored_from_a_backup() {
     seeds(1).check(|sim: &mut Sim<Store<Book>>| {
-        let disks = replaceable(sim);
+        let disks = replaceable(sim, start);
         completes_within(sim, 60, async move |run: Run<Store<Book>>| -> Result {
             let store = store_on(&run, 0);
             fill(&store).await?;

@@ -1,16 +1,13 @@
 //! Tests that calls follow a change of leader while the deposed leader remains a member.
 
-use crate::hosts::{SECOND, start, start_all, with_hosts};
-use crate::mixed_versions::{Order, Stock};
 use devts::sim::{Fault, World};
 use devts::{FeedItem, Result};
+use devts_fixtures::SECOND;
+use devts_fixtures::nodes::Script;
+use devts_fixtures::store::hosts::{start, start_all, with_hosts};
+use devts_fixtures::store::machines::{Order, Stock};
 use devts_store::{Machine, RemoteStore, StoreError, StoreHandle};
 use futures_util::future::{join, join_all, join4};
-
-struct Script;
-
-#[devts::node("script")]
-impl devts::Node for Script {}
 
 /// Waits for a leader, and returns its index.
 pub(crate) async fn leader<M: Machine>(stores: &[StoreHandle<M>]) -> Result<usize> {

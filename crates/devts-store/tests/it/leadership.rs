@@ -1,18 +1,17 @@
 //! Following the leader, and moving the leadership.
 
-use crate::hosts::{SECOND, start, start_all, with_hosts};
 use crate::leader_changes::leader;
-use crate::mixed_versions::{Order, Stock};
 use crate::placement::{self, NEVER, own_status};
 use devts::sim::{Fault, World};
 use devts::{Feed, FeedItem, NodeId, Result};
+use devts_fixtures::store::hosts::{start, start_all, with_hosts};
+use devts_fixtures::store::machines::{Order, Stock};
+use devts_fixtures::{MILLISECOND, SECOND};
 use devts_store::{Leader, Machine, StoreError, StoreHandle};
 use futures_util::FutureExt;
 use futures_util::future::{join, join_all, select, try_join_all};
 use std::pin::pin;
 use std::time::Duration;
-
-const MILLISECOND: Duration = Duration::from_millis(1);
 
 fn leader_id<M: Machine>(store: &StoreHandle<M>) -> Option<NodeId> {
     store.leader().map(|leader| leader.member.id)

@@ -2,8 +2,8 @@
 //! simulator runs blocking work in a single step.
 
 use crate::directories::Directory;
-use crate::logs;
 use devts::{Builder, Result};
+use devts_fixtures::logs;
 use devts_store::{At, Machine, Store, StoreHandle};
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

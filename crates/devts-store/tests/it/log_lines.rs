@@ -1,12 +1,13 @@
 //! Tests what the instances of a service log about their stores, and during a graceful restart.
 
-use crate::disk_machine::{Instance, directory, leader, power_cycle, set_sync_time};
-use crate::hosts::{SECOND, with_hosts};
-use crate::logs;
-use crate::overload::cpu::{Cpu, compute};
+use crate::disk_machine::{Instance, leader};
 use devts::rt::Runtime;
 use devts::sim::{Fault, Shared, SimCluster, World};
 use devts::{Error, Node, Process, Result};
+use devts_fixtures::cpu::{Cpu, compute};
+use devts_fixtures::disks::{directory, power_cycle, set_sync_time};
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::{Operate, SECOND, logs, try_with_world};
 use devts_nodes::Services;
 use devts_nodes::backup::Backups;
 use devts_store::{At, Machine, Store, StoreHandle};
@@ -21,17 +22,14 @@ impl Node for Web {}
 
 fn with_instances(seed: u64, count: usize, test: impl AsyncFnOnce(&World, &SimCluster<Web>) -> Result) {
     logs::capture();
-    let world = World::new(seed);
-    let cluster = SimCluster::of_processes(&world, count, async |process: Process, _| {
-        let services = Services::start(&process).await?;
-        Ok(process.join(Web(services)))
+    try_with_world(seed, async |world| {
+        let cluster = SimCluster::of_processes(world, count, async |process: Process, _| {
+            let services = Services::start(&process).await?;
+            Ok(process.join(Web(services)))
+        });
+        cluster.start_together(0..count, 5 * SECOND).await;
+        test(world, &cluster).await
     });
-    let test = async {
-        (0..count).try_for_each(|instance| cluster.start(instance))?;
-        world.sleep(5 * SECOND).await;
-        test(&world, &cluster).await
-    };
-    world.block_on(test).unwrap().unwrap();
 }
 
 async fn services(cluster: &SimCluster<Web>, instance: usize) -> Services {
@@ -72,8 +70,7 @@ fn graceful_restarts_log_no_undeliverable_events() {
             let stop = async { cluster.process(instance).unwrap().stop().await.unwrap() };
             select(pin!(stop), pin!(traffic)).await;
             world.sleep(SECOND / 10).await;
-            cluster.start(instance)?;
-            world.sleep(5 * SECOND).await;
+            cluster.start_and_wait(instance, 5 * SECOND).await;
         }
         assert_eq!(logs::lines("cannot be delivered"), [""; 0]);
         Ok(())
@@ -83,7 +80,6 @@ fn graceful_restarts_log_no_undeliverable_events() {
 #[test]
 fn log_names_each_new_leader_once_and_no_raft_message_that_a_failure_has_cost() {
     with_hosts(1, async |world, hosts| {
-        logs::capture();
         let nodes = Instance::start_all(&hosts[..3]).await?;
         let first = leader(world, &nodes).await;
         assert_eq!(logs::count("is the leader in term"), 3);
@@ -206,7 +202,6 @@ fn slow_command_is_logged_as_the_apply_of_the_machine() {
     }
 
     with_hosts(1, async |_, hosts| {
-        logs::capture();
         let cpu = Cpu::of(&hosts[0]);
         let store = Store::on(cpu.disk("store".as_ref())?).machine::<Sluggish>();
         let node = devts::join((), store).expect(1).runtime(cpu).await?;

@@ -23,8 +23,6 @@ mod errors;
 mod failed_listing;
 mod faults;
 mod feeds;
-#[path = "../../src/from_seeds.rs"]
-mod from_seeds;
 mod identity;
 mod kit;
 mod large_commands;
@@ -62,4 +60,4 @@ mod waiters;
 mod zeroed_logs;
 mod zones;
 
-use common::{directories, hosts, lease_work, load, logs, recovery, stores, trail, workload};
+use common::{directories, lease_work};

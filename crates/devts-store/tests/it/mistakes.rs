@@ -1,12 +1,12 @@
 //! Tests that bugs in a state machine, wrong clocks and pauses are contained and reported.
 
-use crate::hosts::{SECOND, start, start_all, start_in, stop_all, with_hosts};
-use crate::logs;
 use devts::Result;
 use devts::errors::StopError;
 use devts::rt::Runtime;
 use devts::sim::{self, Fault};
-use devts_store::{At, Machine, RemoteStore, StoreError, StoreHandle, status};
+use devts_fixtures::store::hosts::{leader_among, start, start_all, start_in, stop_all, with_hosts};
+use devts_fixtures::{SECOND, logs};
+use devts_store::{At, Machine, RemoteStore, StoreError, StoreHandle};
 use futures_util::future::{join3, try_join, try_join_all};
 use serde::{Deserialize, Serialize};
 use std::future::pending;
@@ -57,12 +57,6 @@ async fn grow(ledger: &StoreHandle<Ledger>, megabytes: usize) -> Result {
     Ok(())
 }
 
-async fn leader(ledgers: &[StoreHandle<Ledger>]) -> usize {
-    let all = status(ledgers[0].node()).await;
-    let (id, _) = all.iter().find(|(_, status)| status.as_ref().unwrap().leads).unwrap();
-    ledgers.iter().position(|ledger| ledger.node().id() == *id).unwrap()
-}
-
 #[test]
 fn panic_in_a_read_fails_only_that_call() {
     with_hosts(1, async |world, hosts| {
@@ -84,7 +78,7 @@ fn panic_in_apply_ends_main_with_its_message() {
     with_hosts(2, async |world, hosts| {
         let ledgers = start_all::<Ledger>(&hosts[..3]).await?;
         ledgers[0].apply(Entry::Add(1)).await?;
-        let ledger = &ledgers[leader(&ledgers).await];
+        let ledger = &ledgers[leader_among(&ledgers).await];
         assert!(ledger.apply(Entry::Panic).await.is_err());
         let error = ledger.node().run_until(pending::<()>()).await.unwrap_err();
         assert!(error.to_string().contains("division by zero"), "{error}");
@@ -97,7 +91,6 @@ fn panic_in_apply_ends_main_with_its_message() {
 #[ignore = "slow"]
 fn nondeterminism_in_a_large_state_is_reported_and_backups_hold_the_served_state() {
     with_hosts(3, async |world, hosts| {
-        logs::capture();
         let ledgers = start_all::<Ledger>(&hosts[..3]).await?;
         grow(&ledgers[0], 3).await?;
         for _ in 0..3 {
@@ -127,7 +120,6 @@ fn nondeterminism_in_a_large_state_is_reported_and_backups_hold_the_served_state
 #[ignore = "slow"]
 fn node_with_a_large_wrong_state_stops_only_once_served_states_were_compared() {
     with_hosts(4, async |world, hosts| {
-        logs::capture();
         let (right, wrong) =
             try_join(start_all::<Ledger>(&hosts[..2]), start::<Ledger<2>>(&hosts[2])).await?;
         grow(&right[0], 3).await?;
@@ -164,7 +156,6 @@ fn divergence_in_the_last_command_is_found_while_the_store_is_idle() {
 fn one_wrong_clock_does_not_move_the_agreed_time() {
     for (wrong, by_ms) in [(0, 3_600_000), (1, 3_600_000), (2, 3_600_000), (0, -3_600_000), (2, -3_600_000)] {
         with_hosts(6, async |world, hosts| {
-            logs::capture();
             let check = async |ledger: &StoreHandle<Ledger>| {
                 world.sleep(3 * SECOND).await;
                 let time = ledger.apply(Entry::Add(1)).await.unwrap();
@@ -211,11 +202,10 @@ fn clock_that_is_set_back_does_not_freeze_the_time_of_two_nodes() {
 fn first_command_after_a_restart_gets_its_reply_although_the_node_is_far_behind() {
     for (seed, needs_snapshot) in [(0, true), (1, true), (0, false)] {
         with_hosts(seed, async |_, hosts| {
-            logs::capture();
             let ledgers = start_all::<Ledger>(&hosts[..3]).await?;
             // Nodes retain their Raft log on disk once a compaction has measured more than 4 MiB.
             grow(&ledgers[0], if needs_snapshot { 1 } else { 8 }).await?;
-            let absent = (leader(&ledgers).await + 1) % 3;
+            let absent = (leader_among(&ledgers).await + 1) % 3;
             ledgers[absent].node().stop().await?;
             for _ in 0..6 {
                 let entry = if needs_snapshot { Entry::Pad } else { Entry::Grow };
@@ -241,7 +231,7 @@ fn writes_resume_promptly_after_a_majority_was_paused() {
             ledgers[0].apply(Entry::Add(1)).await?;
             let slow = |host: &sim::Machine| sim::Machine::disk(host).set_speed(Some(4096 * 50));
             hosts.iter().for_each(slow); // an fsync takes 20 ms
-            let leader = leader(&ledgers).await;
+            let leader = leader_among(&ledgers).await;
             let paused = [leader, (leader + 1) % 3];
             let running = &ledgers[(leader + 2) % 3];
             let write = async || {

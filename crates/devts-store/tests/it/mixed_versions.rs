@@ -1,11 +1,12 @@
 //! Tests of state machines with mixed binaries, and of their size limits, in virtual time.
 
-use crate::hosts::{start_all, with_hosts};
-use crate::logs;
 use devts::FeedItem;
 use devts::Result;
 use devts::rt::Runtime;
-use devts::sim::{self, Fault, MachineId, World, block_on};
+use devts::sim::{self, Fault, MachineId, block_on};
+use devts_fixtures::store::hosts::{start_all, with_hosts};
+use devts_fixtures::store::machines::{Order, Stock};
+use devts_fixtures::{SECOND, logs, try_with_world};
 use devts_store::{At, Check, Leases, Machine, RemoteStore, Store, StoreError, StoreHandle, leases, status};
 use futures_util::future::{join, try_join_all, try_join3};
 use serde::{Deserialize, Serialize, Serializer};
@@ -13,30 +14,6 @@ use std::future::{IntoFuture, pending};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Stock {
-    tea: u64,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Order {
-    Tea(u64),
-}
-
-impl Machine for Stock {
-    const NAME: &'static str = "stock";
-    type Command = Order;
-    type Reply = u64;
-
-    fn apply(&mut self, Order::Tea(boxes): Order, _at: &mut At) -> u64 {
-        self.tea += boxes;
-        self.tea
-    }
-}
 
 /// The next version of `Stock`, which adds rice.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -64,23 +41,6 @@ impl Machine for Later {
         };
         *stock += boxes;
         *stock
-    }
-}
-
-/// A version of `Stock` with a bug in `apply`, unless `TIMES` is 1.
-#[derive(Debug, Default, Serialize, Deserialize)]
-struct Times<const TIMES: u64> {
-    tea: u64,
-}
-
-impl<const TIMES: u64> Machine for Times<TIMES> {
-    const NAME: &'static str = "stock";
-    type Command = Order;
-    type Reply = u64;
-
-    fn apply(&mut self, Order::Tea(boxes): Order, _at: &mut At) -> u64 {
-        self.tea += TIMES * boxes;
-        self.tea
     }
 }
 
@@ -126,7 +86,7 @@ fn node_with_a_diverged_state_stops() {
         let nodes = try_join3(
             start::<Stock>(&runtime, 1),
             start::<Stock>(&runtime, 2),
-            start::<Times<2>>(&runtime, 3),
+            start::<Stock<2>>(&runtime, 3),
         );
         let (one, two, wrong) = nodes.await?;
         assert_eq!(one.apply(Order::Tea(1)).await?, 1);
@@ -145,9 +105,9 @@ fn divergence_without_a_majority_is_logged_and_stops_no_node() {
     block_on(5, async |runtime| {
         logs::capture();
         let nodes = try_join3(
-            start::<Times<1>>(&runtime, 1),
-            start::<Times<2>>(&runtime, 2),
-            start::<Times<3>>(&runtime, 3),
+            start::<Stock<1>>(&runtime, 1),
+            start::<Stock<2>>(&runtime, 2),
+            start::<Stock<3>>(&runtime, 3),
         );
         let (one, two, three) = nodes.await?;
         assert_eq!(one.apply(Order::Tea(1)).await?, 1);
@@ -247,8 +207,7 @@ fn dependence_on_an_unserialized_field_is_logged() {
 /// takes. If it treated the two old nodes as absent and submitted its new command, both would stop on it.
 #[test]
 fn new_command_is_not_submitted_while_old_nodes_are_unreachable() {
-    let world = World::new(7);
-    let ended = world.block_on(async {
+    try_with_world(7, async |world| {
         let machines = ["n1", "n2", "n3"].map(|name| world.machine(name));
         let [first, second, third] = &machines;
         let nodes = try_join3(
@@ -274,9 +233,8 @@ fn new_command_is_not_submitted_while_old_nodes_are_unreachable() {
             assert_eq!(one.apply(Order::Tea(1)).await?, 2 * tea);
             assert_eq!(two.read(|stock| stock.tea).await?, 2 * tea);
         }
-        Result::Ok(())
+        Ok(())
     });
-    ended.unwrap().unwrap();
 }
 
 #[test]

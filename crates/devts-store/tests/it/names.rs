@@ -1,9 +1,10 @@
 //! Tests that a store which is joined under a name consists only of the nodes with that name.
 
-use crate::hosts::{SECOND, stop_all, with_hosts};
-use crate::mixed_versions::{Order, Stock};
 use devts::rt::Runtime;
 use devts::{Result, sim};
+use devts_fixtures::SECOND;
+use devts_fixtures::store::hosts::{stop_all, with_hosts};
+use devts_fixtures::store::machines::{Order, Stock};
 use devts_nodes::backup::Backups;
 use devts_store::{Store, StoreHandle, status};
 use futures_util::future::{join_all, try_join3};

@@ -1,11 +1,13 @@
 //! Tests that a new command waits for every node that may return, and that no other command does.
 
-use crate::hosts::{SECOND, start, start_all, stop_all, with_hosts};
 use crate::leader_changes::leader;
-use crate::mixed_versions::{Later, LaterOrder, Order, Stock};
+use crate::mixed_versions::{Later, LaterOrder};
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{self, Fault, World};
+use devts_fixtures::SECOND;
+use devts_fixtures::store::hosts::{start, start_all, stop_all, with_hosts};
+use devts_fixtures::store::machines::{Order, Stock};
 use devts_nodes::backup::Backups;
 use devts_store::{At, Machine, Store, StoreError, StoreHandle};
 use futures_util::future::{join, join_all};

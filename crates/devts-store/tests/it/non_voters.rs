@@ -1,12 +1,13 @@
 //! Nodes that replicate a store, and never vote.
 
-use crate::hosts::{SECOND, stop_all, with_hosts};
-use crate::logs;
-use crate::mixed_versions::{Later, LaterOrder, Order, Stock};
+use crate::mixed_versions::{Later, LaterOrder};
 use crate::placement::{NEVER, more_hosts, own_status, start_all, start_with, voters};
 use devts::rt::Runtime;
 use devts::sim::{Fault, World};
 use devts::{Result, sim};
+use devts_fixtures::store::hosts::{stop_all, with_hosts};
+use devts_fixtures::store::machines::{Order, Stock};
+use devts_fixtures::{SECOND, logs};
 use devts_nodes::backup::Backups;
 use devts_store::{StoreError, StoreHandle};
 use futures_util::future::{join, try_join_all};
@@ -34,7 +35,6 @@ async fn slowest_command(world: &World, store: &StoreHandle<Stock>, time: Durati
 #[test]
 fn non_voters_found_no_store_and_do_not_count_as_expected() {
     with_hosts(1, async |world, hosts| {
-        logs::capture();
         let mut stores = start_all::<Stock>(hosts, &[NEVER, NEVER, NEVER, "", ""]).await?;
         assert_eq!(stores[0].apply(Order::Tea(1)).await, Err(StoreError::NoMajority));
         assert!(logs::count("has found 2. Non-voters") > 0);

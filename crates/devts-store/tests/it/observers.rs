@@ -1,11 +1,11 @@
 //! Tests of which commands run the observers of a state machine.
 
-use crate::logs;
-use crate::stores::leader;
-use crate::workload::completes_within;
 use bytes::Bytes;
 use devts::sim::{Fault, MachineId, Run, Shared, Sim, block_on, seeds};
 use devts::{Feed, FeedItem, Result};
+use devts_fixtures::logs;
+use devts_fixtures::store::stores::leader;
+use devts_fixtures::store::workload::completes_within;
 use devts_store::{At, Machine, Store, StoreHandle};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -1,13 +1,13 @@
 //! Machines differ in speed, engines compact and caches start cold. None of that raises an alarm.
 
-use crate::disk_machine::ledger::COSTLY;
-use crate::disk_machine::{Instance, add_costly, hang_once, power_cycle, set_sync_time};
-use crate::from_seeds::from_seeds;
-use crate::hosts::{SECOND, with_hosts};
-use crate::load::{Outcome, offer};
-use crate::logs;
+use crate::disk_machine::{Instance, add_costly};
 use crate::slow_nodes::{balance, start, votes};
 use devts::sim::{Machine, World};
+use devts_fixtures::disks::{hang_once, power_cycle, set_sync_time};
+use devts_fixtures::load::{Outcome, offer};
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::store::ledger::COSTLY;
+use devts_fixtures::{SECOND, from_seeds, logs};
 use devts_store::StoreError;
 use futures_util::future::{join, join_all, join3, join4};
 use std::time::Duration;

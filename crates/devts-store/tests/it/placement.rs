@@ -1,11 +1,11 @@
 //! Helpers for stores with zones and non-voters, and a test of both under random faults and deployments.
 
-use crate::hosts::SECOND;
-use crate::recovery::must_recover;
-use crate::trail::{Trail, pipeline};
 use devts::rt::Runtime;
 use devts::sim::{self, Faults, Run, Shared, Sim, World, seeds};
 use devts::{Builder, NodeId, Result};
+use devts_fixtures::SECOND;
+use devts_fixtures::store::recovery::must_recover;
+use devts_fixtures::store::trail::{Trail, pipeline};
 use devts_store::{Check, Machine, Status, Store, StoreHandle, status};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};

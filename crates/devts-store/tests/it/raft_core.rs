@@ -6,7 +6,7 @@
 //! Before upgrading `noraft`, run more seeds: `DEVTS_SIM_RUNS=20000 cargo test -p devts-store --test it
 //! raft_core:: -- --include-ignored`.
 
-use crate::from_seeds::from_seeds;
+use devts_fixtures::from_seeds;
 use noraft::{
     Action, ClusterConfig, Log, LogEntries, LogEntry, LogIndex, LogPosition, Message, Node, NodeId, Term,
 };

@@ -5,22 +5,20 @@ mod shared_lease;
 mod wrong_clocks;
 
 use crate::lease_work::on_each_start;
-use crate::logs;
-use crate::recovery::must_recover;
-use crate::stores::{start, start_single_node, store_on};
-use crate::workload::completes_within;
 use devts::operations::Task;
 use devts::sim::{Fault, Faults, MachineId, Run, Shared, Sim, seeds};
 use devts::{Error, Result};
+use devts_fixtures::store::recovery::must_recover;
+use devts_fixtures::store::stores::{start, start_single_node, store_on};
+use devts_fixtures::store::workload::Scripted;
+use devts_fixtures::{SECOND, logs};
 use devts_store::{Leases, Missed, RunOutcome, Runs, Schedule, Store, StoreHandle, leases};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::future::pending;
-use std::time::Duration;
 
 /// 2026-01-01, when virtual time starts.
 const START: u64 = 1_767_225_600;
-const SECOND: Duration = Duration::from_secs(1);
 /// Due at second 20, and not again within a test.
 const NIGHTLY: &str = "20 0 0 * * *";
 
@@ -31,14 +29,11 @@ fn simulate<F>(nodes: usize, test: fn(Run<Store>) -> F)
 where
     F: Future<Output = Result> + Send + 'static,
 {
-    seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(nodes, if nodes == 1 { start_single_node } else { start });
-        completes_within(sim, 150, async move |run: Run<Store>| {
-            logs::capture();
-            test(run.clone()).await?;
-            (0..nodes).for_each(|node| restart_if_down(&run, node));
-            Ok(())
-        });
+    Scripted::on(nodes, if nodes == 1 { start_single_node } else { start }).within(150, async move |run| {
+        logs::capture();
+        test(run.clone()).await?;
+        (0..nodes).for_each(|node| restart_if_down(&run, node));
+        Ok(())
     });
 }
 

@@ -1,10 +1,11 @@
 //! A store with three voters is scaled to five instances and back, with unchanged settings.
 
-use crate::hosts::{SECOND, start, start_all, stop_all, with_hosts};
-use crate::mixed_versions::{Order, Stock};
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{self, World};
+use devts_fixtures::SECOND;
+use devts_fixtures::store::hosts::{start, start_all, stop_all, with_hosts};
+use devts_fixtures::store::machines::{Order, Stock};
 use devts_store::{Store, StoreHandle, status};
 use futures_util::future::try_join_all;
 use std::time::Duration;

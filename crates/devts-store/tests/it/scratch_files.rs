@@ -1,13 +1,12 @@
 //! Tests of the files in which a node keeps the encoding of a large state.
 
-use crate::logs;
-use crate::workload::completes_within;
-use bytes::Bytes;
 use devts::Result;
-use devts::rt::{Disk, File, Lock, Runtime};
+use devts::rt::{Disk, File, Runtime};
 use devts::sim::{Run, Shared, Sim, seeds};
-use devts_store::{At, Machine, Store, StoreHandle};
-use serde::{Deserialize, Serialize};
+use devts_fixtures::store::machines::Book;
+use devts_fixtures::store::workload::completes_within;
+use devts_fixtures::{forward, logs};
+use devts_store::{Store, StoreHandle};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -17,19 +16,6 @@ const PAGE: usize = 1_000_000;
 /// An idle store compacts its state within this time.
 const COMPACTION: Duration = Duration::from_secs(65);
 const RESTART: Duration = Duration::from_secs(5);
-
-#[derive(Default, Serialize, Deserialize)]
-struct Book(Vec<Bytes>);
-
-impl Machine for Book {
-    const NAME: &'static str = "book";
-    type Command = Bytes;
-    type Reply = ();
-
-    fn apply(&mut self, page: Bytes, _at: &mut At) {
-        self.0.push(page);
-    }
-}
 
 #[derive(Debug, Default)]
 struct Probe {
@@ -45,6 +31,8 @@ struct Probe {
 struct ProbedDisk(Arc<dyn Disk>, Shared<Probe>);
 
 impl Disk for ProbedDisk {
+    forward!(0: list, remove, rename, sync, lock);
+
     fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
         let file = self.0.open(name)?;
         let is_scratch = name.contains("scratch");
@@ -57,21 +45,6 @@ impl Disk for ProbedDisk {
             })),
             false => Ok(file),
         }
-    }
-    fn list(&self) -> io::Result<Vec<String>> {
-        self.0.list()
-    }
-    fn remove(&self, name: &str) -> io::Result<()> {
-        self.0.remove(name)
-    }
-    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.0.rename(from, to)
-    }
-    fn sync(&self) -> io::Result<()> {
-        self.0.sync()
-    }
-    fn lock(&self, name: &str) -> io::Result<Lock> {
-        self.0.lock(name)
     }
 }
 

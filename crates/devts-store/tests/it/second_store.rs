@@ -1,13 +1,13 @@
 //! Tests that a store which has yielded to another one never serves its own data again by itself, and that
 //! a store reports another one to which it does not yield.
 
-use crate::hosts::{SECOND, start_all, with_hosts};
-use crate::logs;
-use crate::mixed_versions::{Order, Stock};
 use crate::placement::{NEVER, own_status, start_with};
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{self, Fault, Shared, World};
+use devts_fixtures::store::hosts::{start_all, with_hosts};
+use devts_fixtures::store::machines::{Order, Stock};
+use devts_fixtures::{SECOND, gauge, logs};
 use devts_nodes::backup::Backups;
 use devts_store::{Store, StoreError, StoreHandle};
 
@@ -157,7 +157,6 @@ fn backup_of_an_empty_store_reports_the_data_of_its_predecessor_as_missing() {
 #[test]
 fn store_that_was_founded_after_the_loss_of_a_volume_reports_the_replica_of_its_predecessor() {
     with_hosts(4, async |world, hosts| {
-        logs::capture();
         let (voter, replica) = found_beside_predecessor(world, hosts).await?;
         assert_eq!(voter.apply(Order::Tea(1)).await?, 1, "a stray instance must not stop the store");
 
@@ -165,8 +164,7 @@ fn store_that_was_founded_after_the_loss_of_a_volume_reports_the_replica_of_its_
         let address = replica.node().address().to_string();
         assert!(problem.contains("another store") && problem.contains(&address), "{problem}");
         assert_eq!(logs::count(&problem), 1);
-        let gauges = voter.node().stats().await?.gauges;
-        assert_eq!(gauges.iter().find(|gauge| gauge.name == "devts_store_degraded").unwrap().value, 1);
+        assert_eq!(gauge(voter.node(), "devts_store_degraded").await, Some(1));
 
         // This is the remedy that the problem names.
         let backups = Backups::new(replica.node());

@@ -1,11 +1,11 @@
 //! Tests a state machine that depends on a field which it does not serialize, where samples alone can miss
 //! that: its state is too large to be encoded for each of them, or is compacted many times between two.
 
-use crate::hosts::{SECOND, start_all, start_in, stop_all, with_hosts};
-use crate::logs;
 use bytes::Bytes;
 use devts::Result;
 use devts::rt::Runtime;
+use devts_fixtures::store::hosts::{start_all, start_in, stop_all, with_hosts};
+use devts_fixtures::{SECOND, logs};
 use devts_store::{At, Machine, RemoteStore, StoreHandle};
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
@@ -57,7 +57,6 @@ async fn prepare(till: &StoreHandle<Till>) -> Result {
 #[ignore = "slow"]
 fn skipped_field_is_reported_while_the_store_is_busy() {
     with_hosts(1, async |world, hosts| {
-        logs::capture();
         let tills = start_all::<Till>(&hosts[..3]).await?;
         prepare(&tills[0]).await?;
         for _ in 0..13 {
@@ -72,7 +71,6 @@ fn skipped_field_is_reported_while_the_store_is_busy() {
 #[test]
 fn skipped_field_of_a_small_state_is_reported_although_compactions_follow_its_use() {
     with_hosts(1, async |world, hosts| {
-        logs::capture();
         let tills = start_all::<Till>(&hosts[..3]).await?;
         tills[0].apply(Entry::SetPrice(7)).await?;
         for _ in 0..8 {
@@ -92,7 +90,6 @@ fn skipped_field_of_a_small_state_is_reported_although_compactions_follow_its_us
 #[ignore = "slow"]
 fn backup_holds_the_served_state_before_any_sample_has_shown_a_difference() {
     with_hosts(2, async |_, hosts| {
-        logs::capture();
         let tills = start_all::<Till>(&hosts[..3]).await?;
         prepare(&tills[0]).await?;
         tills[0].apply(Entry::Sell).await?;

@@ -1,17 +1,17 @@
 //! A node that is much slower than its peers gives up its duties, and no other node does.
 
-use crate::disk_machine::ledger::Ledger;
-use crate::disk_machine::{Instance, add_costly, directory, hang_once, leader, set_sync_time};
-use crate::hosts::{SECOND, with_hosts};
-use crate::load::{Calls, Outcome, offer};
-use crate::logs;
+use crate::disk_machine::{Instance, add_costly, leader};
 use devts::Result;
 use devts::sim::host::Rng;
 use devts::sim::{Fault, Machine, World};
+use devts_fixtures::disks::{directory, hang_once, set_sync_time};
+use devts_fixtures::load::{Calls, Outcome, offer};
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::store::ledger::Ledger;
+use devts_fixtures::{SECOND, logs, slow_link};
 use devts_store::{Store, StoreError, StoreHandle, status};
 use futures_util::future::{join, select, try_join_all};
 use std::pin::pin;
-use std::time::Duration;
 
 /// Starts three voters and further spares with fsyncs of 2 ms, and returns them with the index of the leader.
 pub(crate) async fn start(world: &World, hosts: &[Machine]) -> Result<(Vec<Instance>, usize)> {
@@ -220,14 +220,12 @@ fn follower_whose_disk_or_link_cannot_keep_up_leaves_the_load_balancer() {
             hosts.iter().for_each(|host| host.disk().set_speed(None));
             let rate = Some(8 * ENTRY as u64);
             match is_link {
-                true => world.apply(&Fault::Slow {
-                    from: [hosts[leader].id(), hosts[other].id()].into(),
-                    to: hosts[weak].id().into(),
-                    both: true,
-                    latency: SECOND / 1000,
-                    jitter: Duration::ZERO,
+                true => world.apply(&slow_link(
+                    [hosts[leader].id(), hosts[other].id()],
+                    hosts[weak].id(),
+                    SECOND / 1000,
                     rate,
-                })?,
+                ))?,
                 false => hosts[weak].disk().set_speed(rate),
             }
             let write = async |_| {
@@ -279,7 +277,6 @@ fn voter_whose_disk_hangs_or_is_full_loses_its_vote_to_a_spare() {
 #[test]
 fn leader_that_only_reports_its_health_keeps_its_duties() {
     with_hosts(8, async |world, hosts| {
-        logs::capture();
         let start = async |host: &Machine| {
             let ledger = Ledger::open(directory(host, "engine"))?;
             Instance::start_configured(host, 3, ledger, |node| node.enforce_health(false)).await

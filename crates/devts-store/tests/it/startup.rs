@@ -1,32 +1,21 @@
 //! Tests of what a `Store` may find in its directory at startup: leftover files, another node's lock, and
 //! backups.
 
-use crate::directories::start;
-use crate::logs;
+use crate::directories::{Directory, start};
 use devts::rt::Runtime;
 use devts::sim::World;
 use devts::{Error, Result};
+use devts_fixtures::{error_chain, logs, with_world};
 use devts_nodes::Kv;
 use devts_store::{RemoteStore, Store, StoreHandle};
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-/// A temporary directory, removed on drop.
-struct Directory(PathBuf);
-
-impl Directory {
-    fn new(name: &str) -> Directory {
-        let path = std::env::temp_dir().join(format!("devts-startup-{name}-{}", std::process::id()));
-        fs::create_dir_all(&path).unwrap();
-        Directory(path)
-    }
-}
-
-impl Drop for Directory {
-    fn drop(&mut self) {
-        _ = fs::remove_dir_all(&self.0);
-    }
+fn created(name: &str) -> Directory {
+    let directory = Directory::new(&format!("startup-{name}"));
+    fs::create_dir_all(&directory.0).unwrap();
+    directory
 }
 
 /// Starts a store, writes a key and stops it. Returns whether the key already existed.
@@ -40,13 +29,12 @@ async fn visit(directory: &Path) -> Result<bool> {
 }
 
 async fn refusal(directory: &Path) -> String {
-    let error = Error::from(start(directory).await.unwrap_err());
-    error.chain().map(ToString::to_string).collect::<Vec<_>>().join(": ")
+    error_chain(start(directory).await.unwrap_err())
 }
 
 #[test]
 fn store_refuses_a_directory_that_has_lost_its_log() -> Result {
-    let directory = Directory::new("lost-log");
+    let directory = created("lost-log");
     devts::block_on(async {
         visit(&directory.0).await?;
         // Without the manifest, the directory looks like one from before manifests existed.
@@ -64,7 +52,7 @@ fn starting_empty_next_to_other_files_logs_a_warning() -> Result {
     logs::capture();
     devts::block_on(async {
         for (name, warns) in [("lock", true), ("log-3.gz", true), ("lost+found", false)] {
-            let [store, kv] = ["store", "kv"].map(|kind| Directory::new(&format!("{kind}-{name}")));
+            let [store, kv] = ["store", "kv"].map(|kind| created(&format!("{kind}-{name}")));
             fs::write(store.0.join(name), "")?;
             fs::write(kv.0.join(name), "")?;
             visit(&store.0).await?;
@@ -80,7 +68,7 @@ fn starting_empty_next_to_other_files_logs_a_warning() -> Result {
 
 #[test]
 fn store_on_a_real_disk_names_its_directory() -> Result {
-    let directory = Directory::new("on-disk");
+    let directory = created("on-disk");
     devts::block_on(async {
         visit(&directory.0).await?;
         fs::remove_file(directory.0.join("log-0"))?;
@@ -94,7 +82,7 @@ fn store_on_a_real_disk_names_its_directory() -> Result {
 
 #[test]
 fn folder_named_backup_does_not_prevent_a_start() -> Result {
-    let directory = Directory::new("backup-folder");
+    let directory = created("backup-folder");
     fs::create_dir(directory.0.join("backup"))?;
     devts::block_on(async {
         assert!(!visit(&directory.0).await?);
@@ -106,7 +94,7 @@ fn folder_named_backup_does_not_prevent_a_start() -> Result {
 #[cfg(unix)]
 #[test]
 fn unreadable_backup_fails_only_a_new_store() -> Result {
-    let [new, existing] = ["link-new", "link-existing"].map(Directory::new);
+    let [new, existing] = ["link-new", "link-existing"].map(created);
     devts::block_on(async {
         visit(&existing.0).await?;
         for directory in [&new, &existing] {
@@ -122,7 +110,7 @@ fn unreadable_backup_fails_only_a_new_store() -> Result {
 #[test]
 fn sharing_a_directory_within_one_process_is_reported() -> Result {
     logs::capture();
-    let directory = Directory::new("shared");
+    let directory = created("shared");
     devts::block_on(async {
         let kv = || devts::join((), Kv::default()).data(&directory.0);
         let first = kv().await?;
@@ -169,17 +157,15 @@ async fn generation(world: &World, host: &str, backup: Option<&[u8]>) -> Result<
 /// Fencing tokens are versions.
 #[test]
 fn versions_increase_across_restores_in_any_order() -> Result {
-    let world = World::new(1);
-    let restores = async {
-        let (first, mut versions) = generation(&world, "n1", None).await?;
-        let (second, later) = generation(&world, "n2", Some(&first)).await?;
+    with_world(1, async |world| {
+        let (first, mut versions) = generation(world, "n1", None).await?;
+        let (second, later) = generation(world, "n2", Some(&first)).await?;
         versions.extend(later);
         for (host, backup) in [("n3", &first), ("n4", &second), ("n5", &second), ("n6", &first)] {
-            versions.extend(generation(&world, host, Some(backup)).await?.1);
+            versions.extend(generation(world, host, Some(backup)).await?.1);
         }
         assert!(versions.is_sorted_by(|earlier, later| earlier < later), "{versions:?}");
         assert!(versions.iter().all(|version| *version < 1 << 53), "{versions:?}");
         Ok(())
-    };
-    world.block_on(restores).unwrap()
+    })
 }

@@ -1,9 +1,10 @@
 //! Tests of what other nodes can see of a `Store`: its leader and voters, its gauges, its leases and its map.
 
-use crate::stores::start;
 use devts::FeedItem;
 use devts::sim::{Faults, Run, Shared, Sim, seeds};
 use devts::{NodeHandle, NodeId, Result};
+use devts_fixtures::nodes::Quiet;
+use devts_fixtures::store::stores::start;
 use devts_store::{RemoteStore, Status, Store, StoreHandle, status};
 use std::future::pending;
 use std::time::Duration;
@@ -77,11 +78,6 @@ async fn check_gauges(nodes: &[NodeHandle<Store>], holder: &NodeHandle<Store>) -
     assert_eq!(leaders, 1);
     Ok(())
 }
-
-struct Quiet;
-
-#[devts::node("quiet")]
-impl devts::Node for Quiet {}
 
 #[test]
 fn remote_scan_returns_a_map_that_spans_several_pages() -> Result {

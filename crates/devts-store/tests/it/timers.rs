@@ -1,15 +1,15 @@
 //! Tests that the timers of a state machine fire exactly once and on time, in simulated clusters.
 
-use crate::hosts::{SECOND, start, start_all, start_in, stop_all, with_hosts};
-use crate::logs;
-use crate::recovery::must_recover;
-use crate::stores::leader;
-use crate::workload::completes_within;
 use devts::FeedItem;
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{self, Fault, Faults, MachineId, Run, Shared, Sim, seeds};
-use devts_store::{At, Check, Machine, RemoteStore, Store, StoreHandle, TimerError};
+use devts_fixtures::store::hosts::{start, start_all, start_in, stop_all, with_hosts};
+use devts_fixtures::store::recovery::must_recover;
+use devts_fixtures::store::stores::{checked, leader, store_on};
+use devts_fixtures::store::workload::Scripted;
+use devts_fixtures::{SECOND, logs};
+use devts_store::{At, Machine, RemoteStore, Store, StoreHandle, TimerError};
 use futures_util::future::try_join;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -110,22 +110,6 @@ impl Machine for Earlier {
 
 type Cluster = Run<Store<Alarms>>;
 
-fn checked(sim: &mut Sim<Store<Alarms>>, nodes: usize) -> Check<Alarms> {
-    let check = Check::<Alarms>::default();
-    let recorder = check.clone();
-    sim.joining(nodes, move |place| {
-        let disk = place.runtime().disk("store".as_ref()).expect("simulated disks always open");
-        devts::join(place.seeds(), Store::on(disk).machine::<Alarms>().check(&recorder)).expect(nodes.min(5))
-    });
-    let verifier = check.clone();
-    sim.always("the alarms are linearizable", move || verifier.verdict());
-    check
-}
-
-fn on(run: &Cluster, node: usize) -> StoreHandle<Alarms> {
-    run.node(node).expect("the node is running").into()
-}
-
 async fn set(alarms: &StoreHandle<Alarms>, key: &str, seconds: u32) -> Result {
     Ok(alarms.apply(Order::Set(key.into(), seconds * SECOND)).await??)
 }
@@ -154,25 +138,22 @@ async fn force_checkpoints(alarms: &StoreHandle<Alarms>) -> Result {
 }
 
 fn replace_and_cancel(nodes: usize) {
-    seeds(1).check(|sim: &mut Sim<Store<Alarms>>| {
-        checked(sim, nodes);
-        completes_within(sim, 25, async move |run: Cluster| -> Result {
-            let alarms = on(&run, nodes - 1);
-            for (key, seconds) in [("replaced", 1), ("cancelled", 2), ("first", 3), ("replaced", 5)] {
-                set(&alarms, key, seconds).await?;
-            }
-            alarms.apply(Order::Cancel("cancelled".into())).await??;
-            let mut observed = alarms.observe(|alarms| alarms.rung.join(" ")).await?;
-            run.sleep(2 * SECOND).await;
-            assert_eq!(gauge(&alarms, "devts_store_timers_pending").await?, 2);
-            for expected in ["", "first", "first replaced"] {
-                assert_eq!(observed.next().await, Some(FeedItem::Item(expected.into())));
-            }
-            run.sleep(2 * SECOND).await;
-            assert_eq!(rung(&on(&run, 0)).await?, ["first", "replaced"]);
-            assert_eq!(gauge(&alarms, "devts_store_timers_pending").await?, 0);
-            Ok(())
-        });
+    Scripted::<Alarms>::checked(nodes).within(25, async move |run| {
+        let alarms = store_on(&run, nodes - 1);
+        for (key, seconds) in [("replaced", 1), ("cancelled", 2), ("first", 3), ("replaced", 5)] {
+            set(&alarms, key, seconds).await?;
+        }
+        alarms.apply(Order::Cancel("cancelled".into())).await??;
+        let mut observed = alarms.observe(|alarms| alarms.rung.join(" ")).await?;
+        run.sleep(2 * SECOND).await;
+        assert_eq!(gauge(&alarms, "devts_store_timers_pending").await?, 2);
+        for expected in ["", "first", "first replaced"] {
+            assert_eq!(observed.next().await, Some(FeedItem::Item(expected.into())));
+        }
+        run.sleep(2 * SECOND).await;
+        assert_eq!(rung(&store_on(&run, 0)).await?, ["first", "replaced"]);
+        assert_eq!(gauge(&alarms, "devts_store_timers_pending").await?, 0);
+        Ok(())
     });
 }
 
@@ -189,23 +170,20 @@ fn timers_fire_in_large_stores() {
 
 #[test]
 fn timer_fires_once_across_failovers_and_restarts() {
-    seeds(1).check(|sim: &mut Sim<Store<Alarms>>| {
-        checked(sim, 3);
-        completes_within(sim, 60, async move |run: Cluster| -> Result {
-            let first = leader(&run).await;
-            for (key, seconds) in [("failover", 1), ("outage", 15), ("later", 30)] {
-                set(&on(&run, first), key, seconds).await?;
-            }
-            run.kill(first);
-            run.sleep(10 * SECOND).await;
-            assert_eq!(rung(&on(&run, (first + 1) % 3)).await?, ["failover"]);
-            (0..3).for_each(|node| run.power_off(node));
-            run.sleep(10 * SECOND).await;
-            (0..3).for_each(|node| run.start(node));
-            run.sleep(15 * SECOND).await;
-            assert_eq!(rung(&on(&run, first)).await?, ["failover", "outage", "later"]);
-            Ok(())
-        });
+    Scripted::<Alarms>::checked(3).within(60, async move |run| {
+        let first = leader(&run).await;
+        for (key, seconds) in [("failover", 1), ("outage", 15), ("later", 30)] {
+            set(&store_on(&run, first), key, seconds).await?;
+        }
+        run.kill(first);
+        run.sleep(10 * SECOND).await;
+        assert_eq!(rung(&store_on(&run, (first + 1) % 3)).await?, ["failover"]);
+        (0..3).for_each(|node| run.power_off(node));
+        run.sleep(10 * SECOND).await;
+        (0..3).for_each(|node| run.start(node));
+        run.sleep(15 * SECOND).await;
+        assert_eq!(rung(&store_on(&run, first)).await?, ["failover", "outage", "later"]);
+        Ok(())
     });
 }
 
@@ -243,20 +221,17 @@ fn timers_fire_exactly_once_under_all_faults() {
 #[test]
 fn one_wrong_clock_neither_advances_nor_delays_a_timer() {
     for by_ms in [YEAR_MILLIS, -YEAR_MILLIS] {
-        seeds(1).check(|sim: &mut Sim<Store<Alarms>>| {
-            checked(sim, 3);
-            completes_within(sim, 30, async move |run: Cluster| -> Result {
-                let wrong = leader(&run).await;
-                let alarms = on(&run, wrong);
-                set(&alarms, "before", 10).await?;
-                jump(&run, [wrong], by_ms)?;
-                set(&alarms, "during", 10).await?;
-                run.sleep(9 * SECOND).await;
-                assert!(rung(&alarms).await?.is_empty());
-                run.sleep(2 * SECOND).await;
-                assert_eq!(rung(&alarms).await?, ["before", "during"]);
-                Ok(())
-            });
+        Scripted::<Alarms>::checked(3).within(30, async move |run| {
+            let wrong = leader(&run).await;
+            let alarms = store_on(&run, wrong);
+            set(&alarms, "before", 10).await?;
+            jump(&run, [wrong], by_ms)?;
+            set(&alarms, "during", 10).await?;
+            run.sleep(9 * SECOND).await;
+            assert!(rung(&alarms).await?.is_empty());
+            run.sleep(2 * SECOND).await;
+            assert_eq!(rung(&alarms).await?, ["before", "during"]);
+            Ok(())
         });
     }
 }
@@ -264,27 +239,24 @@ fn one_wrong_clock_neither_advances_nor_delays_a_timer() {
 #[test]
 fn timers_keep_their_delays_after_a_corrected_jump_of_all_clocks() {
     for nodes in [1, 3] {
-        seeds(1).check(|sim: &mut Sim<Store<Alarms>>| {
-            checked(sim, nodes);
-            completes_within(sim, 70, async move |run: Cluster| -> Result {
-                let first = leader(&run).await;
-                jump(&run, 0..nodes, YEAR_MILLIS)?;
-                run.sleep(3 * SECOND).await;
-                set(&on(&run, 0), "during", 5).await?;
-                jump(&run, 0..nodes, -YEAR_MILLIS)?;
-                run.sleep(10 * SECOND).await;
-                set(&on(&run, 0), "after", 10).await?;
-                set(&on(&run, 0), "failover", 20).await?;
-                run.sleep(8 * SECOND).await;
-                assert_eq!(rung(&on(&run, 0)).await?, ["during"]);
-                run.sleep(3 * SECOND).await;
-                assert_eq!(rung(&on(&run, 0)).await?, ["during", "after"]);
-                run.kill(first);
-                run.start(first);
-                run.sleep(20 * SECOND).await;
-                assert_eq!(rung(&on(&run, 0)).await?, ["during", "after", "failover"]);
-                Ok(())
-            });
+        Scripted::<Alarms>::checked(nodes).within(70, async move |run| {
+            let first = leader(&run).await;
+            jump(&run, 0..nodes, YEAR_MILLIS)?;
+            run.sleep(3 * SECOND).await;
+            set(&store_on(&run, 0), "during", 5).await?;
+            jump(&run, 0..nodes, -YEAR_MILLIS)?;
+            run.sleep(10 * SECOND).await;
+            set(&store_on(&run, 0), "after", 10).await?;
+            set(&store_on(&run, 0), "failover", 20).await?;
+            run.sleep(8 * SECOND).await;
+            assert_eq!(rung(&store_on(&run, 0)).await?, ["during"]);
+            run.sleep(3 * SECOND).await;
+            assert_eq!(rung(&store_on(&run, 0)).await?, ["during", "after"]);
+            run.kill(first);
+            run.start(first);
+            run.sleep(20 * SECOND).await;
+            assert_eq!(rung(&store_on(&run, 0)).await?, ["during", "after", "failover"]);
+            Ok(())
         });
     }
 }
@@ -325,7 +297,6 @@ fn commands_are_applied_between_timers_that_are_due_at_once() {
 #[test]
 fn refused_timer_is_returned_logged_and_counted() {
     with_hosts(3, async |world, hosts| {
-        logs::capture();
         let stores = start_all::<Alarms>(&hosts[..3]).await?;
         let large = Order::Later(Order::Noise("x".repeat(100_000)).into());
         assert_eq!(stores[0].apply(large).await?, Err(TimerError::TooLarge));
@@ -368,7 +339,6 @@ async fn restore(hosts: &[sim::Machine], backup: &[u8]) -> Result<Vec<StoreHandl
 #[ignore = "slow"]
 fn timers_are_part_of_checkpoints_snapshots_and_backups() {
     with_hosts(5, async |world, hosts| {
-        logs::capture();
         let stores = start_all::<Alarms>(&hosts[..3]).await?;
         set(&stores[0], "compacted", 200).await?;
         force_checkpoints(&stores[0]).await?;
@@ -394,7 +364,6 @@ fn timers_are_part_of_checkpoints_snapshots_and_backups() {
 #[test]
 fn timer_is_held_until_every_node_can_decode_its_command() {
     with_hosts(6, async |world, hosts| {
-        logs::capture();
         let new = start_all::<Alarms>(&hosts[..3]).await?;
         new[0].apply(Order::Noise(String::new())).await??;
         let old = start::<Earlier>(&hosts[3]).await?;
@@ -446,7 +415,6 @@ impl Machine for Leak {
 #[test]
 fn repeating_timer_is_held_while_the_state_is_far_above_its_limit() {
     with_hosts(8, async |world, hosts| {
-        logs::capture();
         let leak = start_all::<Leak>(&hosts[..3]).await?.remove(0);
         leak.apply(LeakOrder::Grow).await?;
         world.sleep(300 * SECOND).await;

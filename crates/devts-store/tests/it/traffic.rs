@@ -1,11 +1,12 @@
 //! Counts the bytes that the leader of a `Store` sends for each byte that it commits.
 
-use crate::hosts::{SECOND, start_all};
 use bytes::Bytes;
 use devts::sim::host::{Mode, What};
 use devts::sim::{Settings, World};
 use devts::{Error, Result};
-use devts_store::{At, Machine, StoreHandle, status};
+use devts_fixtures::SECOND;
+use devts_fixtures::store::hosts::{leader_among, start_all};
+use devts_store::{At, Machine};
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -33,12 +34,6 @@ fn bytes_sent(world: &World, host: usize) -> usize {
     world.trace(|trace| trace.lines().map(|line| len(&line.what)).sum())
 }
 
-async fn leader(stores: &[StoreHandle<Sink>]) -> usize {
-    let statuses = status(stores[0].node()).await;
-    let (id, _) = statuses.iter().find(|(_, status)| status.as_ref().unwrap().leads).unwrap();
-    stores.iter().position(|store| store.node().id() == *id).unwrap()
-}
-
 /// Runs concurrent writers on the leader. Returns the bytes that each follower is sent per committed byte.
 fn amplification(writers: usize, command_len: usize) -> Result<f64> {
     let world = World::with(1, Settings::default(), Mode::keep());
@@ -47,7 +42,7 @@ fn amplification(writers: usize, command_len: usize) -> Result<f64> {
         let stores = start_all::<Sink>(&hosts).await?;
         stores[0].apply(Bytes::new()).await?;
         world.sleep(SECOND).await;
-        let leader = leader(&stores).await;
+        let leader = leader_among(&stores).await;
         let before = bytes_sent(&world, leader);
         let write = async |writer: usize| {
             world.sleep(Duration::from_millis(writer as u64 % 5)).await;

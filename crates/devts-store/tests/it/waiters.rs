@@ -1,8 +1,9 @@
 //! Tasks that wait in `applied_after` cost their node nothing, and are still woken, failed and forgotten.
 
 use crate::disk_machine::Instance;
-use crate::hosts::{SECOND, with_hosts};
 use devts::sim::Fault;
+use devts_fixtures::SECOND;
+use devts_fixtures::store::hosts::with_hosts;
 use devts_nodes::backup::Backups;
 use devts_store::StoreError;
 use futures_util::FutureExt;

@@ -1,13 +1,13 @@
 //! A disk that has zeroed the end of its Raft log, which looks like a write that a power loss has torn.
 
-use crate::disk_machine::power_cycle;
-use crate::hosts::{SECOND, start, start_all, with_hosts};
-use crate::logs;
-use crate::mixed_versions::{Order, Stock};
 use crate::placement::start_with;
 use devts::Result;
 use devts::rt::File;
 use devts::sim::{Fault, Machine, World};
+use devts_fixtures::disks::power_cycle;
+use devts_fixtures::store::hosts::{start, start_all, with_hosts};
+use devts_fixtures::store::machines::{Order, Stock};
+use devts_fixtures::{SECOND, logs};
 use devts_store::{StoreError, StoreHandle};
 use futures_util::future::try_join;
 
@@ -93,7 +93,6 @@ fn log_that_is_zeroed_entirely_does_not_count_as_a_new_voter() {
 #[test]
 fn single_node_reports_a_zeroed_end_once_and_continues() {
     with_hosts(3, async |world, hosts| {
-        logs::capture();
         let mut host = hosts[0].clone();
         let store = start_with::<Stock>(&host, "", 1, "store").await?;
         store.apply(Order::Tea(1)).await?;

@@ -1,9 +1,10 @@
 //! A store spreads its votes over the zones of its nodes.
 
-use crate::hosts::{SECOND, with_hosts};
-use crate::mixed_versions::{Order, Stock};
 use crate::placement::{more_hosts, own_status, start_all, start_with, voters};
 use devts::sim::Fault;
+use devts_fixtures::SECOND;
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::store::machines::{Order, Stock};
 use devts_store::StoreHandle;
 use futures_util::future::join_all;
 

@@ -2,17 +2,12 @@
 
 use crate::directories::{Directory, start};
 use devts::Result;
-use devts::errors::JoinError;
+use devts_fixtures::error_chain;
 use devts_store::{Store, StoreError, StoreHandle};
 use futures_util::future::join;
 use std::future::IntoFuture;
 use std::sync::mpsc::channel;
 use std::time::Duration;
-
-/// Formats an error with its chain of causes.
-fn text(error: JoinError) -> String {
-    devts::Error::from(error).chain().map(ToString::to_string).collect::<Vec<_>>().join(": ")
-}
 
 #[test]
 fn restart_keeps_the_map_and_versions_keep_increasing() -> Result {
@@ -57,11 +52,11 @@ fn misuse_and_exceeded_limits_return_specific_errors() -> Result {
     let directory = Directory::new("store-mistakes");
     devts::block_on(async {
         let without = devts::join((), Store::open(&directory.0)?).await.unwrap_err();
-        assert!(text(without).contains("set `expect`"));
+        assert!(error_chain(without).contains("set `expect`"));
 
         let node = start(&directory.0).await?;
         let second = start(&directory.0).timeout(Duration::from_secs(8)).await.unwrap_err();
-        let second = text(second);
+        let second = error_chain(second);
         assert!(second.contains("another node uses the directory"), "{second}");
 
         let store = StoreHandle::from(node.clone());
@@ -98,7 +93,7 @@ fn the_error_for_a_damaged_store_advises_an_empty_directory() -> Result {
         [("backup", "copy it again"), ("state-1", "Start this node with an empty directory")]
     {
         std::fs::write(directory.0.join(file), "")?;
-        let error = text(devts::block_on(async { Ok(start(&directory.0).await.unwrap_err()) })?);
+        let error = error_chain(devts::block_on(async { Ok(start(&directory.0).await.unwrap_err()) })?);
         assert!(error.contains(remedy), "{error}");
     }
     Ok(())

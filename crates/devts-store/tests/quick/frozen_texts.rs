@@ -1,11 +1,13 @@
 //! Tests that a `RemoteStore` recognizes the errors that the nodes of a release send, whatever their wording
 //! is today. The texts in this file are copied from the releases, and must not change.
 
-use crate::hosts::{SECOND, with_hosts};
 use bytes::Bytes;
 use devts::errors::RequestError;
 use devts::sim::{Machine as Host, World};
 use devts::{Error, Event, Node, NodeId, Result};
+use devts_fixtures::SECOND;
+use devts_fixtures::nodes::Script;
+use devts_fixtures::store::hosts::with_hosts;
 use devts_store::internal::{Effect, MachineCallError, call_machine};
 use devts_store::{RemoteStore, Status, StoreError};
 use serde::{Deserialize, Serialize};
@@ -59,11 +61,6 @@ impl Node for Replica {
         self.error.map_or(Ok("served".into()), |text| Err(Error::msg(text)))
     }
 }
-
-struct Script;
-
-#[devts::node("script")]
-impl Node for Script {}
 
 struct Clients {
     failing_node: NodeId,

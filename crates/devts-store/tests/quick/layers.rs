@@ -1,6 +1,6 @@
 //! The modules of `src` form layers: each imports only from itself and from the layers below it.
 
-use crate::sources::{assert_layered, sources};
+use devts_fixtures::sources::{assert_layered, sources};
 
 /// The modules of the crate, lowest first. Each includes the submodules that are not listed before it.
 ///
@@ -62,7 +62,6 @@ const EXEMPT: &[&str] = &[
     "tests.rs",
     "raft/random.rs",
     "raft/random/changes.rs",
-    "from_seeds.rs",
 ];
 
 #[test]

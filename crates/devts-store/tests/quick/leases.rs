@@ -1,12 +1,12 @@
 //! Tests of how a lease is released or lost, and when the next holder can start.
 
 use crate::directories::start;
-use crate::logs;
-use crate::stores::{leader, start as start_one_of_three, start_single_node, store_on};
-use crate::workload::completes_within;
 use devts::operations::Task;
-use devts::sim::{Fault, MachineId, Run, Shared, Sim, seeds};
+use devts::sim::{Fault, MachineId, Run, Shared};
 use devts::{Cluster, Result};
+use devts_fixtures::store::stores::{leader, start as start_one_of_three, start_single_node, store_on};
+use devts_fixtures::store::workload::Scripted;
+use devts_fixtures::{logs, wait_while};
 use devts_store::{
     Lease, LeaseBuilder, LeaseInfo, Leases, RemoteStore, Store, StoreError, StoreHandle, leases,
 };
@@ -131,130 +131,115 @@ fn once_rejects_numbers_below_the_last_one() -> Result {
 #[test]
 #[ignore = "slow"]
 fn persistently_rejected_once_number_is_logged() {
-    seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start_one_of_three);
-        completes_within(sim, 300, async move |run: Run<Store>| -> Result {
-            logs::capture();
-            let (task, lease) = acquire(&run, store_on(&run, 0).lease("job")).await;
-            assert!(lease.once(8).await?);
-            task.cancel();
-            let (_task, lease) = acquire(&run, store_on(&run, 1).lease("job")).await;
-            for number in 6..9 {
-                run.sleep(Duration::from_secs(3)).await;
-                assert!(!lease.once(number).await?);
-            }
-            run.sleep(Duration::from_secs(60)).await;
-            assert_eq!(logs::count("skips the number"), 0, "catching up must not be logged");
+    Scripted::on(3, start_one_of_three).within(300, async move |run| {
+        logs::capture();
+        let (task, lease) = acquire(&run, store_on(&run, 0).lease("job")).await;
+        assert!(lease.once(8).await?);
+        task.cancel();
+        let (_task, lease) = acquire(&run, store_on(&run, 1).lease("job")).await;
+        for number in 6..9 {
+            run.sleep(Duration::from_secs(3)).await;
+            assert!(!lease.once(number).await?);
+        }
+        run.sleep(Duration::from_secs(60)).await;
+        assert_eq!(logs::count("skips the number"), 0, "catching up must not be logged");
 
-            assert!(!lease.once(7).await?);
-            run.sleep(Duration::from_secs(20)).await;
-            assert_eq!(logs::count("skips the number 7, because 8 was already used"), 1);
-            run.sleep(Duration::from_secs(60)).await;
-            assert!(!lease.once(8).await?);
-            run.sleep(Duration::from_secs(60)).await;
-            assert!(lease.once(9).await?);
-            assert_eq!(logs::count("skips the number"), 1);
-            Ok(())
-        });
+        assert!(!lease.once(7).await?);
+        run.sleep(Duration::from_secs(20)).await;
+        assert_eq!(logs::count("skips the number 7, because 8 was already used"), 1);
+        run.sleep(Duration::from_secs(60)).await;
+        assert!(!lease.once(8).await?);
+        run.sleep(Duration::from_secs(60)).await;
+        assert!(lease.once(9).await?);
+        assert_eq!(logs::count("skips the number"), 1);
+        Ok(())
     });
 }
 
 /// The node is busy, so the closure's turn comes only after the lease has expired.
 #[test]
 fn blocking_closure_does_not_start_after_the_lease_expires() {
-    seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(1, start_single_node);
-        completes_within(sim, 20, async move |run: Run<Store>| -> Result {
-            let node = run.node(0).expect("the node is running");
-            let builder = StoreHandle::from(node.clone()).lease("job").duration(Duration::from_secs(1));
-            let (_, lease) = acquire(&run, builder).await;
-            let busy = node.call(|_, cx| Box::pin(async move { cx.sleep(Duration::from_secs(3)).await }));
-            let (busy, closure) = join(busy, lease.unblock(|| ())).await;
-            busy?;
-            assert_eq!(closure, Err(StoreError::LeaseLost));
-            Ok(())
-        });
+    Scripted::on(1, start_single_node).within(20, async move |run| {
+        let node = run.node(0).expect("the node is running");
+        let builder = StoreHandle::from(node.clone()).lease("job").duration(Duration::from_secs(1));
+        let (_, lease) = acquire(&run, builder).await;
+        let busy = node.call(|_, cx| Box::pin(async move { cx.sleep(Duration::from_secs(3)).await }));
+        let (busy, closure) = join(busy, lease.unblock(|| ())).await;
+        busy?;
+        assert_eq!(closure, Err(StoreError::LeaseLost));
+        Ok(())
     });
 }
 
 /// Without a backoff, the nodes would pass the lease around in a tight loop, and flood the store and the log.
 #[test]
 fn failing_work_restarts_with_exponential_backoff() {
-    seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(1, start_single_node);
-        completes_within(sim, 150, async move |run: Run<Store>| -> Result {
-            logs::capture();
-            let begun = Shared::<Vec<Duration>>::default();
-            let recorded = begun.clone();
-            let clock = run.clone();
-            store_on(&run, 0).lease("job").spawn(async move |_lease| {
-                recorded.with(|begun| begun.push(clock.now()));
-                if recorded.with(|begun| begun.len()) == 6 {
-                    clock.sleep(Duration::from_secs(40)).await; // long enough to reset the backoff
-                }
-                Err(devts::Error::msg("injected"))
-            });
-            run.sleep(Duration::from_secs(85)).await;
-            let begun = begun.get();
-            let pauses: Vec<u64> = begun.windows(2).map(|two| (two[1] - two[0]).as_secs()).collect();
-            assert_eq!(pauses, [1, 2, 4, 8, 16, 41, 2, 4]);
-            assert_eq!(logs::count("the work of lease \"job\" failed: injected"), 1);
-            Ok(())
+    Scripted::on(1, start_single_node).within(150, async move |run| {
+        logs::capture();
+        let begun = Shared::<Vec<Duration>>::default();
+        let recorded = begun.clone();
+        let clock = run.clone();
+        store_on(&run, 0).lease("job").spawn(async move |_lease| {
+            recorded.with(|begun| begun.push(clock.now()));
+            if recorded.with(|begun| begun.len()) == 6 {
+                clock.sleep(Duration::from_secs(40)).await; // long enough to reset the backoff
+            }
+            Err(devts::Error::msg("injected"))
         });
+        run.sleep(Duration::from_secs(85)).await;
+        let begun = begun.get();
+        let pauses: Vec<u64> = begun.windows(2).map(|two| (two[1] - two[0]).as_secs()).collect();
+        assert_eq!(pauses, [1, 2, 4, 8, 16, 41, 2, 4]);
+        assert_eq!(logs::count("the work of lease \"job\" failed: injected"), 1);
+        Ok(())
     });
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_lease_that_is_given_up_goes_to_another_node() {
-    seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start_one_of_three);
-        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
-            let owners = Shared::<Vec<usize>>::default();
-            for at in 0..2 {
-                let owners = owners.clone();
-                let store = store_on(&run, at);
-                store.clone().lease("job").spawn(async move |lease| {
-                    owners.with(|owners| owners.push(at));
-                    store.node().sleep(Duration::from_secs(5)).await;
-                    lease.give_up();
-                    assert!(!lease.is_valid());
-                    Ok(())
-                });
-            }
-            while owners.with(|owners| owners.len()) < 5 {
-                run.sleep(Duration::from_millis(100)).await;
-            }
-            assert!(run.now() < Duration::from_secs(30), "no node should wait for the lease to expire");
-            assert!(owners.get().windows(2).all(|two| two[0] != two[1]), "{:?}", owners.get());
-            Ok(())
-        });
+    Scripted::on(3, start_one_of_three).within(60, async move |run| {
+        let owners = Shared::<Vec<usize>>::default();
+        for at in 0..2 {
+            let owners = owners.clone();
+            let store = store_on(&run, at);
+            store.clone().lease("job").spawn(async move |lease| {
+                owners.with(|owners| owners.push(at));
+                store.node().sleep(Duration::from_secs(5)).await;
+                lease.give_up();
+                assert!(!lease.is_valid());
+                Ok(())
+            });
+        }
+        while owners.with(|owners| owners.len()) < 5 {
+            run.sleep(Duration::from_millis(100)).await;
+        }
+        assert!(run.now() < Duration::from_secs(30), "no node should wait for the lease to expire");
+        assert!(owners.get().windows(2).all(|two| two[0] != two[1]), "{:?}", owners.get());
+        Ok(())
     });
 }
 
 /// The job switches from numbering by the minute to numbering by the hour.
 #[test]
 fn renumber_works_while_the_lease_is_held() {
-    seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start_one_of_three);
-        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
-            let builder = |at| store_on(&run, at).lease("job");
-            let (task, lease) = acquire(&run, builder(0)).await;
-            let fence = lease.fence();
-            assert!(lease.once(30_000_000).await?);
-            assert!(!lease.once(500_000).await?);
-            builder(1).renumber().await?;
-            run.sleep(Duration::from_secs(5)).await; // let the holder's next renewal see the reset
-            assert!(lease.once(500_000).await?);
-            assert_eq!(lease.fence(), fence);
-            builder(1).renumber().await?;
-            task.cancel(); // before the holder has renewed the lease
+    Scripted::on(3, start_one_of_three).within(60, async move |run| {
+        let builder = |at| store_on(&run, at).lease("job");
+        let (task, lease) = acquire(&run, builder(0)).await;
+        let fence = lease.fence();
+        assert!(lease.once(30_000_000).await?);
+        assert!(!lease.once(500_000).await?);
+        builder(1).renumber().await?;
+        run.sleep(Duration::from_secs(5)).await; // let the holder's next renewal see the reset
+        assert!(lease.once(500_000).await?);
+        assert_eq!(lease.fence(), fence);
+        builder(1).renumber().await?;
+        task.cancel(); // before the holder has renewed the lease
 
-            let (_task, lease) = acquire(&run, builder(1)).await;
-            assert!(lease.fence() > fence);
-            assert!(lease.once(3).await?, "releasing the lease must not restore the old number");
-            Ok(())
-        });
+        let (_task, lease) = acquire(&run, builder(1)).await;
+        assert!(lease.fence() > fence);
+        assert!(lease.once(3).await?, "releasing the lease must not restore the old number");
+        Ok(())
     });
 }
 
@@ -287,40 +272,37 @@ async fn begin(run: &Run<Store>, node: usize, name: &str) -> Duration {
 #[test]
 #[ignore = "slow"]
 fn cancelled_once_can_be_retried() {
-    seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start_one_of_three);
-        completes_within(sim, 100, async move |run: Run<Store>| -> Result {
-            store_on(&run, 0).put("founded", "").await?;
-            let answers = Shared::<Vec<bool>>::default();
-            for node in 0..2 {
-                let node = run.node(node).expect("the node is running");
-                let run = run.clone();
-                let answers = answers.clone();
-                StoreHandle::from(node.clone()).lease("job").spawn(async move |lease| {
-                    while answers.with(|answers| answers.len()) < 40 {
-                        let number = answers.with(|answers| answers.len() as u64);
-                        let pause = node.sleep(Duration::from_millis(run.below(30)));
-                        let answer = match select(pin!(lease.once(number)), pin!(pause)).await {
-                            Either::Left((answer, _)) => answer?,
-                            Either::Right(_) if run.below(8) == 0 => {
-                                return Err(devts::Error::msg("injected"));
-                            }
-                            Either::Right(_) => lease.once(number).await?,
-                        };
-                        answers.with(|answers| answers.push(answer));
-                        if lease.once(number).await? {
-                            answers.with(|answers| answers[number as usize] = false);
+    Scripted::on(3, start_one_of_three).within(100, async move |run| {
+        store_on(&run, 0).put("founded", "").await?;
+        let answers = Shared::<Vec<bool>>::default();
+        for node in 0..2 {
+            let node = run.node(node).expect("the node is running");
+            let run = run.clone();
+            let answers = answers.clone();
+            StoreHandle::from(node.clone()).lease("job").spawn(async move |lease| {
+                while answers.with(|answers| answers.len()) < 40 {
+                    let number = answers.with(|answers| answers.len() as u64);
+                    let pause = node.sleep(Duration::from_millis(run.below(30)));
+                    let answer = match select(pin!(lease.once(number)), pin!(pause)).await {
+                        Either::Left((answer, _)) => answer?,
+                        Either::Right(_) if run.below(8) == 0 => {
+                            return Err(devts::Error::msg("injected"));
                         }
+                        Either::Right(_) => lease.once(number).await?,
+                    };
+                    answers.with(|answers| answers.push(answer));
+                    if lease.once(number).await? {
+                        answers.with(|answers| answers[number as usize] = false);
                     }
-                    Ok(())
-                });
-            }
-            while answers.with(|answers| answers.len()) < 40 {
-                run.sleep(Duration::from_millis(100)).await;
-            }
-            assert!(answers.with(|answers| answers.iter().all(|is_first| *is_first)), "each job runs once");
-            Ok(())
-        });
+                }
+                Ok(())
+            });
+        }
+        while answers.with(|answers| answers.len()) < 40 {
+            run.sleep(Duration::from_millis(100)).await;
+        }
+        assert!(answers.with(|answers| answers.iter().all(|is_first| *is_first)), "each job runs once");
+        Ok(())
     });
 }
 
@@ -329,23 +311,20 @@ fn cancelled_once_can_be_retried() {
 #[test]
 #[ignore = "slow"]
 fn lease_survives_wall_clock_jumps() {
-    seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start_one_of_three);
-        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
-            let builder = store_on(&run, 0).lease("job");
-            let (_, lease) = acquire(&run, builder).await;
-            let jump = |by_ms| run.apply(&Fault::WallJump { node: MachineId(0), by_ms });
-            for by_ms in [600, -600, 2000] {
-                jump(by_ms)?;
-                assert!(lease.is_valid(), "after a step of {by_ms} ms");
-                run.sleep(Duration::from_secs(5)).await;
-            }
-            jump(3_600_000)?;
-            assert!(!lease.is_valid(), "the machine may have been suspended");
-            run.sleep(Duration::from_millis(500)).await;
-            assert!(lease.is_valid(), "the lease was renewed at once");
-            Ok(())
-        });
+    Scripted::on(3, start_one_of_three).within(60, async move |run| {
+        let builder = store_on(&run, 0).lease("job");
+        let (_, lease) = acquire(&run, builder).await;
+        let jump = |by_ms| run.apply(&Fault::WallJump { node: MachineId(0), by_ms });
+        for by_ms in [600, -600, 2000] {
+            jump(by_ms)?;
+            assert!(lease.is_valid(), "after a step of {by_ms} ms");
+            run.sleep(Duration::from_secs(5)).await;
+        }
+        jump(3_600_000)?;
+        assert!(!lease.is_valid(), "the machine may have been suspended");
+        run.sleep(Duration::from_millis(500)).await;
+        assert!(lease.is_valid(), "the lease was renewed at once");
+        Ok(())
     });
 }
 
@@ -354,26 +333,21 @@ fn lease_survives_wall_clock_jumps() {
 #[test]
 #[ignore = "slow"]
 fn stop_during_acquisition_releases_the_lease() {
-    seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start_one_of_three);
-        completes_within(sim, 120, async move |run: Run<Store>| -> Result {
-            for number in 0..10 {
-                let name = format!("job/{number}");
-                let node = run.node(0).expect("the node is running");
-                let store = StoreHandle::from(node.clone());
-                store.put("ready", "").await?;
-                store.lease(&name).spawn(async |_lease| pending().await);
-                run.sleep(Duration::from_millis(run.below(30))).await;
-                node.stop().await?;
-                let took = begin(&run, 1, &name).await;
-                assert!(took < Duration::from_secs(4), "lease {number} took {took:?}");
-                run.start(0);
-                while run.down() > 0 {
-                    run.sleep(Duration::from_millis(10)).await;
-                }
-            }
-            Ok(())
-        });
+    Scripted::on(3, start_one_of_three).within(120, async move |run| {
+        for number in 0..10 {
+            let name = format!("job/{number}");
+            let node = run.node(0).expect("the node is running");
+            let store = StoreHandle::from(node.clone());
+            store.put("ready", "").await?;
+            store.lease(&name).spawn(async |_lease| pending().await);
+            run.sleep(Duration::from_millis(run.below(30))).await;
+            node.stop().await?;
+            let took = begin(&run, 1, &name).await;
+            assert!(took < Duration::from_secs(4), "lease {number} took {took:?}");
+            run.start(0);
+            wait_while(run.cluster().world(), Duration::from_millis(10), || run.down() > 0).await;
+        }
+        Ok(())
     });
 }
 
@@ -382,21 +356,18 @@ fn stop_during_acquisition_releases_the_lease() {
 #[test]
 #[ignore = "slow"]
 fn cancellation_during_acquisition_releases_the_lease() {
-    seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start_one_of_three);
-        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
-            let first = store_on(&run, 0);
-            first.put("founded", "").await?;
-            for number in 0..20 {
-                let name = format!("job/{number}");
-                let task = first.lease(&name).spawn(async |_lease| pending().await);
-                run.sleep(Duration::from_millis(run.below(30))).await;
-                task.cancel();
-                let took = begin(&run, 1, &name).await;
-                assert!(took < Duration::from_secs(2), "lease {number} took {took:?}");
-            }
-            Ok(())
-        });
+    Scripted::on(3, start_one_of_three).within(60, async move |run| {
+        let first = store_on(&run, 0);
+        first.put("founded", "").await?;
+        for number in 0..20 {
+            let name = format!("job/{number}");
+            let task = first.lease(&name).spawn(async |_lease| pending().await);
+            run.sleep(Duration::from_millis(run.below(30))).await;
+            task.cancel();
+            let took = begin(&run, 1, &name).await;
+            assert!(took < Duration::from_secs(2), "lease {number} took {took:?}");
+        }
+        Ok(())
     });
 }
 
@@ -404,23 +375,20 @@ fn cancellation_during_acquisition_releases_the_lease() {
 #[test]
 #[ignore = "slow"]
 fn lease_is_released_even_if_the_leaders_disk_hangs() {
-    seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start_one_of_three);
-        completes_within(sim, 40, async move |run: Run<Store>| -> Result {
-            store_on(&run, 0).put("founded", "").await?;
-            let at = leader(&run).await;
-            let owner = store_on(&run, (at + 1) % 3);
-            let (task, _) = acquire(&run, owner.lease("job")).await;
-            run.cluster().machine(at).expect("the host exists").disk().set_speed(Some(1));
-            run.sleep(Duration::from_millis(300)).await;
-            task.cancel();
-            let took = begin(&run, (at + 2) % 3, "job").await;
-            assert!(took < Duration::from_secs(7), "it took {took:?}");
-            run.cluster().machine(at).expect("the host exists").disk().set_speed(None);
-            run.kill(at);
-            run.start(at);
-            Ok(())
-        });
+    Scripted::on(3, start_one_of_three).within(40, async move |run| {
+        store_on(&run, 0).put("founded", "").await?;
+        let at = leader(&run).await;
+        let owner = store_on(&run, (at + 1) % 3);
+        let (task, _) = acquire(&run, owner.lease("job")).await;
+        run.cluster().machine(at).expect("the host exists").disk().set_speed(Some(1));
+        run.sleep(Duration::from_millis(300)).await;
+        task.cancel();
+        let took = begin(&run, (at + 2) % 3, "job").await;
+        assert!(took < Duration::from_secs(7), "it took {took:?}");
+        run.cluster().machine(at).expect("the host exists").disk().set_speed(None);
+        run.kill(at);
+        run.start(at);
+        Ok(())
     });
 }
 
@@ -428,32 +396,27 @@ fn lease_is_released_even_if_the_leaders_disk_hangs() {
 #[test]
 #[ignore = "slow"]
 fn forget_deletes_a_lease_only_if_it_is_not_held() {
-    seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start_one_of_three);
-        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
-            let store = store_on(&run, 0);
-            store.put("founded", "").await?;
-            let done = Shared::<bool>::default();
-            let is_done = done.clone();
-            store.lease("2026-12-23").spawn(async move |lease| {
-                done.set(lease.once(5).await?);
-                Ok(())
-            });
-            while !is_done.get() {
-                run.sleep(Duration::from_millis(10)).await;
-            }
-            run.sleep(Duration::from_secs(1)).await;
-            assert_eq!(current(store.node()).await?.len(), 1);
-            assert_eq!(store.lease("2026-12-23").forget().await, Ok(true));
-
-            begin(&run, 1, "job").await;
-            assert_eq!(store.lease("job").forget().await, Ok(false));
-            run.kill(1);
-            while store.lease("job").forget().await != Ok(true) {}
-            run.start(1);
-            assert_eq!(current(store.node()).await?, []);
+    Scripted::on(3, start_one_of_three).within(60, async move |run| {
+        let store = store_on(&run, 0);
+        store.put("founded", "").await?;
+        let done = Shared::<bool>::default();
+        let is_done = done.clone();
+        store.lease("2026-12-23").spawn(async move |lease| {
+            done.set(lease.once(5).await?);
             Ok(())
         });
+        wait_while(run.cluster().world(), Duration::from_millis(10), || !is_done.get()).await;
+        run.sleep(Duration::from_secs(1)).await;
+        assert_eq!(current(store.node()).await?.len(), 1);
+        assert_eq!(store.lease("2026-12-23").forget().await, Ok(true));
+
+        begin(&run, 1, "job").await;
+        assert_eq!(store.lease("job").forget().await, Ok(false));
+        run.kill(1);
+        while store.lease("job").forget().await != Ok(true) {}
+        run.start(1);
+        assert_eq!(current(store.node()).await?, []);
+        Ok(())
     });
 }
 
@@ -461,20 +424,17 @@ fn forget_deletes_a_lease_only_if_it_is_not_held() {
 #[test]
 #[ignore = "slow"]
 fn remote_forget_waits_for_the_lease_of_a_failed_holder_to_expire() {
-    seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start_one_of_three);
-        completes_within(sim, 300, async move |run: Run<Store>| -> Result {
-            let owner = store_on(&run, 1);
-            acquire(&run, owner.lease("job").duration(Duration::from_secs(100))).await;
-            run.kill(1);
-            let node = run.node(0).expect("the node is running");
-            let remote = RemoteStore::new(&node, node.id());
-            let early = remote.clone().within(Duration::from_secs(20)).forget_lease("job").await;
-            assert!(early.is_err_and(|error| error.to_string().contains("may still have it")));
-            assert_eq!(remote.within(Duration::from_secs(125)).forget_lease("job").await, Ok(true));
-            run.start(1);
-            Ok(())
-        });
+    Scripted::on(3, start_one_of_three).within(300, async move |run| {
+        let owner = store_on(&run, 1);
+        acquire(&run, owner.lease("job").duration(Duration::from_secs(100))).await;
+        run.kill(1);
+        let node = run.node(0).expect("the node is running");
+        let remote = RemoteStore::new(&node, node.id());
+        let early = remote.clone().within(Duration::from_secs(20)).forget_lease("job").await;
+        assert!(early.is_err_and(|error| error.to_string().contains("may still have it")));
+        assert_eq!(remote.within(Duration::from_secs(125)).forget_lease("job").await, Ok(true));
+        run.start(1);
+        Ok(())
     });
 }
 
@@ -515,50 +475,47 @@ fn failure_to_acquire_a_lease_in_a_full_store_is_logged() -> Result {
 #[test]
 #[ignore = "slow"]
 fn late_discovery_of_an_expired_grant_does_not_create_a_second_holder() {
-    seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(3, start_one_of_three);
-        completes_within(sim, 200, async move |run: Run<Store>| -> Result {
-            let stores = [0, 1, 2].map(|node| store_on(&run, node));
-            stores[0].put("founded", "").await?;
-            let at = leader(&run).await;
-            let [cut, other] = [1, 2].map(|next| (at + next) % 3);
-            let job = |node: usize| stores[node].lease("job").duration(Duration::from_secs(30));
-            let sides = || ([at, other].map(MachineId).into(), MachineId(cut).into());
-            let work_once = async |number| -> Result {
-                let (task, lease) = acquire(&run, job(other)).await;
-                assert!(lease.once(number).await?);
-                task.cancel();
-                run.sleep(Duration::from_secs(1)).await;
-                Ok(())
-            };
-            work_once(0).await?;
-            let (from, to) = sides();
-            let leases = Shared::<Vec<Lease>>::default();
-            run.apply(&Fault::Cut { from, to, both: false })?;
-            let taken = leases.clone();
-            job(cut).spawn(async move |lease| {
-                taken.with(|taken| taken.push(lease));
-                pending().await
-            });
-            work_once(1).await?;
-            run.apply(&Fault::Heal)?;
-            let (from, to) = sides();
-            let latency = Duration::from_millis(100);
-            let jitter = Duration::ZERO;
-            run.apply(&Fault::Slow { from, to, both: true, latency, jitter, rate: None })?;
-            stores[cut].get("founded").await?;
-            run.sleep(Duration::from_millis(run.below(400))).await;
-            let (from, to) = sides();
-            run.apply(&Fault::Cut { from, to, both: true })?;
-            let (_task, lease) = acquire(&run, job(other)).await;
-            run.sleep(Duration::from_secs(11)).await;
-            run.apply(&Fault::Heal)?;
-            for _ in 0..1000 {
-                run.sleep(Duration::from_millis(10)).await;
-                let others = leases.with(|leases| leases.iter().filter(|other| other.is_valid()).count());
-                assert!(!lease.is_valid() || others == 0, "two nodes hold the lease");
-            }
+    Scripted::on(3, start_one_of_three).within(200, async move |run| {
+        let stores = [0, 1, 2].map(|node| store_on(&run, node));
+        stores[0].put("founded", "").await?;
+        let at = leader(&run).await;
+        let [cut, other] = [1, 2].map(|next| (at + next) % 3);
+        let job = |node: usize| stores[node].lease("job").duration(Duration::from_secs(30));
+        let sides = || ([at, other].map(MachineId).into(), MachineId(cut).into());
+        let work_once = async |number| -> Result {
+            let (task, lease) = acquire(&run, job(other)).await;
+            assert!(lease.once(number).await?);
+            task.cancel();
+            run.sleep(Duration::from_secs(1)).await;
             Ok(())
+        };
+        work_once(0).await?;
+        let (from, to) = sides();
+        let leases = Shared::<Vec<Lease>>::default();
+        run.apply(&Fault::Cut { from, to, both: false })?;
+        let taken = leases.clone();
+        job(cut).spawn(async move |lease| {
+            taken.with(|taken| taken.push(lease));
+            pending().await
         });
+        work_once(1).await?;
+        run.apply(&Fault::Heal)?;
+        let (from, to) = sides();
+        let latency = Duration::from_millis(100);
+        let jitter = Duration::ZERO;
+        run.apply(&Fault::Slow { from, to, both: true, latency, jitter, rate: None })?;
+        stores[cut].get("founded").await?;
+        run.sleep(Duration::from_millis(run.below(400))).await;
+        let (from, to) = sides();
+        run.apply(&Fault::Cut { from, to, both: true })?;
+        let (_task, lease) = acquire(&run, job(other)).await;
+        run.sleep(Duration::from_secs(11)).await;
+        run.apply(&Fault::Heal)?;
+        for _ in 0..1000 {
+            run.sleep(Duration::from_millis(10)).await;
+            let others = leases.with(|leases| leases.iter().filter(|other| other.is_valid()).count());
+            assert!(!lease.is_valid() || others == 0, "two nodes hold the lease");
+        }
+        Ok(())
     });
 }

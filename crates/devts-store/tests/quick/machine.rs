@@ -1,12 +1,13 @@
 //! Tests that a state machine is linearizable, and that each command is applied at most once, in simulated
 //! clusters.
 
-use crate::recovery::must_recover;
-use crate::stores::leader;
-use crate::workload::completes_within;
 use devts::settings::OnPanic;
 use devts::sim::{Faults, Place, Run, Shared, Sim, seeds};
 use devts::{Builder, Result};
+use devts_fixtures::store::recovery::must_recover;
+use devts_fixtures::store::stores;
+use devts_fixtures::store::stores::leader;
+use devts_fixtures::store::workload::completes_within;
 use devts_store::{At, Check, Machine, Store, StoreError, StoreHandle};
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
@@ -73,12 +74,8 @@ fn checked(sim: &mut Sim<Store<Tally>>) {
 /// Like `checked`, but incrementing a node's entry in the result gives it an empty disk at its next start.
 fn replaceable(sim: &mut Sim<Store<Tally>>) -> Shared<[u32; 3]> {
     let check = Check::<Tally>::default();
-    let disks = Shared::<[u32; 3]>::default();
     let seen = check.clone();
-    let used = disks.clone();
-    sim.joining(3, move |place| {
-        start(place, &format!("store-{}", used.with(|disks| disks[place.node()])), &seen)
-    });
+    let disks = stores::replaceable(sim, move |place, directory| start(place, directory, &seen));
     sim.always("the tally is linearizable", move || check.verdict());
     disks
 }

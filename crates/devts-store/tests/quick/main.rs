@@ -17,4 +17,4 @@ mod schedule;
 mod store;
 mod upgrades;
 
-use common::{directories, hosts, lease_work, logs, recovery, sources, stores, trail, workload};
+use common::{directories, lease_work};

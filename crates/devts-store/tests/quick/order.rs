@@ -1,45 +1,28 @@
 //! Tests that the commands of one node are applied in the order in which their calls were first polled.
 
-use crate::recovery::must_recover;
-use crate::stores::leader;
-use crate::trail::{Trail, pipeline};
-use crate::workload::completes_within;
-use devts::Result;
 use devts::sim::{Faults, Run, Shared, Sim, seeds};
-use devts_store::{Check, Store, StoreHandle};
+use devts_fixtures::MILLISECOND;
+use devts_fixtures::store::recovery::must_recover;
+use devts_fixtures::store::stores::{checked, leader};
+use devts_fixtures::store::trail::{Trail, pipeline};
+use devts_fixtures::store::workload::Scripted;
+use devts_store::{Store, StoreHandle};
 use futures_util::future::{join, join_all};
-use std::path::Path;
-use std::time::Duration;
-
-const MILLISECOND: Duration = Duration::from_millis(1);
-
-fn checked(sim: &mut Sim<Store<Trail>>, nodes: usize) {
-    let check = Check::<Trail>::default();
-    let seen = check.clone();
-    sim.joining(nodes, move |place| {
-        let disk = place.runtime().disk(Path::new("store")).expect("simulated disks always open");
-        devts::join(place.seeds(), Store::on(disk).machine::<Trail>().check(&seen)).expect(nodes.min(5))
-    });
-    sim.always("the trail is linearizable", move || check.verdict());
-}
 
 #[test]
 fn order_holds_while_the_leader_is_killed() {
-    seeds(1).check(|sim: &mut Sim<Store<Trail>>| {
-        checked(sim, 3);
-        completes_within(sim, 60, async |run: Run<Store<Trail>>| -> Result {
-            for _ in 0..3 {
-                run.sleep(5000 * MILLISECOND).await;
-                let killed = leader(&run).await;
-                let kill = async {
-                    run.sleep(100 * MILLISECOND).await;
-                    run.kill(killed);
-                };
-                assert_eq!(join(pipeline(&run, (killed + 1) % 3, 400, 10 * MILLISECOND), kill).await.0, 400);
-                run.start(killed);
-            }
-            Ok(())
-        });
+    Scripted::<Trail>::checked(3).within(60, async |run| {
+        for _ in 0..3 {
+            run.sleep(5000 * MILLISECOND).await;
+            let killed = leader(&run).await;
+            let kill = async {
+                run.sleep(100 * MILLISECOND).await;
+                run.kill(killed);
+            };
+            assert_eq!(join(pipeline(&run, (killed + 1) % 3, 400, 10 * MILLISECOND), kill).await.0, 400);
+            run.start(killed);
+        }
+        Ok(())
     });
 }
 
@@ -47,22 +30,19 @@ fn order_holds_while_the_leader_is_killed() {
 #[test]
 #[ignore = "slow"]
 fn order_holds_and_no_call_fails_while_the_leader_stops_gracefully() {
-    seeds(2).check(|sim: &mut Sim<Store<Trail>>| {
-        checked(sim, 3);
-        completes_within(sim, 40, async |run: Run<Store<Trail>>| -> Result {
-            run.sleep(10_000 * MILLISECOND).await;
-            let stopping = leader(&run).await;
-            let node = run.node(stopping).expect("the node is running");
-            let stop = async {
-                run.sleep(100 * MILLISECOND).await;
-                node.stop().await
-            };
-            let clients = (1..3).map(|offset| pipeline(&run, (stopping + offset) % 3, 400, 10 * MILLISECOND));
-            let (succeeded, stopped) = join(join_all(clients), stop).await;
-            assert_eq!(succeeded, [400; 2]);
-            run.start(stopping);
-            Ok(stopped?)
-        });
+    Scripted::<Trail>::checked(3).seeds(2).within(40, async |run| {
+        run.sleep(10_000 * MILLISECOND).await;
+        let stopping = leader(&run).await;
+        let node = run.node(stopping).expect("the node is running");
+        let stop = async {
+            run.sleep(100 * MILLISECOND).await;
+            node.stop().await
+        };
+        let clients = (1..3).map(|offset| pipeline(&run, (stopping + offset) % 3, 400, 10 * MILLISECOND));
+        let (succeeded, stopped) = join(join_all(clients), stop).await;
+        assert_eq!(succeeded, [400; 2]);
+        run.start(stopping);
+        Ok(stopped?)
     });
 }
 
@@ -70,19 +50,16 @@ fn order_holds_and_no_call_fails_while_the_leader_stops_gracefully() {
 #[test]
 #[ignore = "slow"]
 fn order_holds_among_calls_that_wait_for_a_quorum() {
-    seeds(1).check(|sim: &mut Sim<Store<Trail>>| {
-        checked(sim, 3);
-        completes_within(sim, 60, async |run: Run<Store<Trail>>| -> Result {
-            run.sleep(5000 * MILLISECOND).await;
-            (1..3).for_each(|node| run.kill(node));
-            run.sleep(15_000 * MILLISECOND).await;
-            let restart = async {
-                run.sleep(1000 * MILLISECOND).await;
-                (1..3).for_each(|node| run.start(node));
-            };
-            assert_eq!(join(pipeline(&run, 0, 400, 13 * MILLISECOND), restart).await.0, 400);
-            Ok(())
-        });
+    Scripted::<Trail>::checked(3).within(60, async |run| {
+        run.sleep(5000 * MILLISECOND).await;
+        (1..3).for_each(|node| run.kill(node));
+        run.sleep(15_000 * MILLISECOND).await;
+        let restart = async {
+            run.sleep(1000 * MILLISECOND).await;
+            (1..3).for_each(|node| run.start(node));
+        };
+        assert_eq!(join(pipeline(&run, 0, 400, 13 * MILLISECOND), restart).await.0, 400);
+        Ok(())
     });
 }
 
@@ -90,13 +67,10 @@ fn order_holds_among_calls_that_wait_for_a_quorum() {
 #[ignore = "slow"]
 fn order_holds_for_any_number_of_nodes() {
     for nodes in [1, 5, 20] {
-        seeds(1).check(move |sim: &mut Sim<Store<Trail>>| {
-            checked(sim, nodes);
-            completes_within(sim, 10, async move |run: Run<Store<Trail>>| -> Result {
-                let clients = (0..nodes).map(|node| pipeline(&run, node, 20, MILLISECOND / 4));
-                assert_eq!(join_all(clients).await, vec![20; nodes]);
-                Ok(())
-            });
+        Scripted::<Trail>::checked(nodes).within(10, async move |run| {
+            let clients = (0..nodes).map(|node| pipeline(&run, node, 20, MILLISECOND / 4));
+            assert_eq!(join_all(clients).await, vec![20; nodes]);
+            Ok(())
         });
     }
 }
@@ -104,19 +78,16 @@ fn order_holds_for_any_number_of_nodes() {
 /// The leader leaves its commit index to the next append, which does not come after the last command.
 #[test]
 fn followers_apply_the_end_of_a_pipeline_without_waiting_for_a_heartbeat() {
-    seeds(1).check(|sim: &mut Sim<Store<Trail>>| {
-        checked(sim, 3);
-        completes_within(sim, 10, async |run: Run<Store<Trail>>| -> Result {
-            run.sleep(5000 * MILLISECOND).await;
-            let leader = leader(&run).await;
-            let follower = StoreHandle::from(run.node((leader + 1) % 3).expect("the node is running"));
-            for _ in 0..5 {
-                assert_eq!(pipeline(&run, leader, 30, MILLISECOND).await, 30);
-                run.sleep(20 * MILLISECOND).await;
-                assert!(follower.read_local(|trail| trail.0.values().all(|last| *last == 30)).await?);
-            }
-            Ok(())
-        });
+    Scripted::<Trail>::checked(3).within(10, async |run| {
+        run.sleep(5000 * MILLISECOND).await;
+        let leader = leader(&run).await;
+        let follower = StoreHandle::from(run.node((leader + 1) % 3).expect("the node is running"));
+        for _ in 0..5 {
+            assert_eq!(pipeline(&run, leader, 30, MILLISECOND).await, 30);
+            run.sleep(20 * MILLISECOND).await;
+            assert!(follower.read_local(|trail| trail.0.values().all(|last| *last == 30)).await?);
+        }
+        Ok(())
     });
 }
 

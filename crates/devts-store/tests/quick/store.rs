@@ -1,13 +1,14 @@
 //! Linearizability and lease safety of `Store` under all simulated faults.
 
 use crate::lease_work::{all_compete, check_mutual_exclusion};
-use crate::logs;
-use crate::recovery::{must_recover, wait_until_all_work};
-use crate::stores::{leader, start, start_in, store_on};
-use crate::workload::completes_within;
 use devts::Result;
 use devts::remote::Names;
 use devts::sim::{Faults, Run, Shared, Sim, seeds};
+use devts_fixtures::logs;
+use devts_fixtures::store::recovery::{must_recover, wait_until_all_work};
+use devts_fixtures::store::stores;
+use devts_fixtures::store::stores::{leader, start, start_in, store_on};
+use devts_fixtures::store::workload::completes_within;
 use devts_store::{Store, StoreError, StoreHandle};
 use std::time::Duration;
 
@@ -93,11 +94,7 @@ fn at_most_one_node_holds_the_lease() {
 
 /// Starts three nodes. Incrementing a node's entry in the result gives it an empty disk at its next start.
 fn replaceable(sim: &mut Sim<Store>) -> Shared<[u32; 3]> {
-    let disks = Shared::<[u32; 3]>::default();
-    let used = disks.clone();
-    sim.joining(3, move |place| {
-        start_in(place, &format!("store-{}", used.with(|disks| disks[place.node()])))
-    });
+    let disks = stores::replaceable(sim, start_in);
     sim.cold_start();
     disks
 }

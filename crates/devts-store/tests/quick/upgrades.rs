@@ -1,7 +1,8 @@
 //! Tests that upgrades and rollbacks of a state machine work, regardless of when checkpoints are taken.
 
-use crate::hosts::{SECOND, start, start_all, start_in, stop_all, with_hosts};
 use devts::Result;
+use devts_fixtures::SECOND;
+use devts_fixtures::store::hosts::{start, start_all, start_in, stop_all, with_hosts};
 use devts_store::{At, Machine, StoreHandle};
 use futures_util::future::try_join;
 use serde::de::IgnoredAny;

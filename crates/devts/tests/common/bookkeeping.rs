@@ -79,6 +79,13 @@ pub(crate) async fn lines(cluster: &SimCluster<Ledger>, node: usize) -> BTreeSet
     running(cluster, node).with(|ledger, _| ledger.0.clone()).await.unwrap()
 }
 
+/// Asserts that each of the nodes has exactly these lines.
+pub(crate) async fn assert_lines(cluster: &SimCluster<Ledger>, nodes: Range<usize>, expected: Range<u64>) {
+    for node in nodes {
+        assert_eq!(lines(cluster, node).await, expected.clone().collect(), "n{}", node + 1);
+    }
+}
+
 /// Stops a node gracefully.
 pub(crate) async fn stop(cluster: &SimCluster<Ledger>, node: usize) {
     running(cluster, node).stop().await.unwrap();

@@ -7,8 +7,8 @@
 pub mod bookkeeping;
 pub mod cut;
 pub mod gate;
-pub mod load;
 pub mod pki;
+pub mod tap;
 pub mod workers;
 
 use devts::handlers::Rejected;

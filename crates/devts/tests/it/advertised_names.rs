@@ -2,6 +2,7 @@
 
 use crate::common::{ArcRuntime, Ledger, ledger, stop};
 use devts::NodeHandle;
+use devts_fixtures::with_world;
 use devts_sim::World;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -23,10 +24,9 @@ struct Pair {
 impl Pair {
     /// Runs a test in which the name initially resolves to `ip`.
     fn run(ip: [u8; 4], test: impl AsyncFnOnce(&Pair)) {
-        let world = World::new(1);
-        let [runtime, second] = ["n1", "n2"].map(|name| Arc::new(world.machine(name)) as ArcRuntime);
-        world.set_name("host", vec![ip.into()]);
-        let outcome = world.block_on(async {
+        with_world(1, async |world| {
+            let [runtime, second] = ["n1", "n2"].map(|name| Arc::new(world.machine(name)) as ArcRuntime);
+            world.set_name("host", vec![ip.into()]);
             let observer = ledger(&runtime, ()).bind("127.0.0.1:7000").await.unwrap();
             let named =
                 ledger(&second, "n1:7000").bind("127.0.0.2:7000").advertise("host:7000").await.unwrap();
@@ -34,7 +34,6 @@ impl Pair {
             test(&pair).await;
             stop([pair.named, pair.observer]).await;
         });
-        outcome.unwrap();
     }
 
     /// Points the name to `ip`, and returns the address that the observer knows after the next lookup.

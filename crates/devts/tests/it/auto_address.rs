@@ -5,13 +5,11 @@ use devts::Builder;
 use devts::errors::JoinError;
 use devts::security::NoSecurity;
 use devts::settings::ToSeeds;
+use devts_fixtures::{SECOND, with_world};
 use devts_sim::World;
 use futures_util::future::join;
 use std::future::IntoFuture;
 use std::sync::Arc;
-use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 on_every_runtime!(transport_finds_the_local_address_that_leads_to_a_peer);
 
@@ -32,14 +30,13 @@ fn on_all_interfaces(world: &World, machine: &str, seeds: impl ToSeeds) -> Build
 
 #[test]
 fn nodes_form_a_cluster_through_a_name_that_appears_after_they_have_started() {
-    let world = World::new(1);
-    let start = |machine| on_all_interfaces(&world, machine, "shop:7000").expect(2).into_future();
-    let joins = join(start("n1"), start("n2"));
-    let publish = async {
-        world.sleep(5 * SECOND).await;
-        world.set_name("shop", vec![[127, 0, 0, 1].into(), [127, 0, 0, 2].into()]);
-    };
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let start = |machine| on_all_interfaces(world, machine, "shop:7000").expect(2).into_future();
+        let joins = join(start("n1"), start("n2"));
+        let publish = async {
+            world.sleep(5 * SECOND).await;
+            world.set_name("shop", vec![[127, 0, 0, 1].into(), [127, 0, 0, 2].into()]);
+        };
         let ((first, second), ()) = join(joins, publish).await;
         let nodes = [first.unwrap(), second.unwrap()];
         world.sleep(120 * SECOND).await;
@@ -50,7 +47,6 @@ fn nodes_form_a_cluster_through_a_name_that_appears_after_they_have_started() {
         assert_eq!(nodes.each_ref().map(|node| node.view().len()), [2, 2]);
         stop(nodes).await;
     });
-    outcome.unwrap();
 }
 
 #[test]

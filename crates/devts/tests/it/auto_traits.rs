@@ -9,6 +9,7 @@ use devts::stats::{NodeCounters, Stats, StatsError};
 use devts::why::{Why, WhyError};
 use devts::{closures::*, codecs::*, errors::*, handlers::*, membership::*, operations::*};
 use devts::{data, remote, security::*, settings::*, stats, why, *};
+use devts_fixtures::nodes::Quiet;
 use serde::{Deserialize, Serialize};
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::time::Duration;
@@ -16,11 +17,6 @@ use std::time::Duration;
 #[derive(Serialize, Deserialize, Event)]
 #[event("ping", reply = u8)]
 struct Ping;
-
-struct Quiet;
-
-#[devts::node("quiet")]
-impl Node for Quiet {}
 
 const fn is_plain<T: Send + Sync + Unpin + UnwindSafe + RefUnwindSafe>() {}
 const fn is_shared<T: Send + Sync + Unpin>() {}

@@ -5,7 +5,8 @@ use crate::common::bookkeeping::{Book, Booked, Ledger};
 use crate::common::{ArcRuntime, until};
 use devts::data::{DataError, Identity, Journal, Owner};
 use devts::errors::JoinError;
-use devts::{Builder, Error, Node, NodeHandle, NodeId};
+use devts::{Builder, Node, NodeHandle, NodeId};
+use devts_fixtures::error_chain;
 use devts_sim::World;
 use std::collections::BTreeSet;
 use std::fs;
@@ -47,11 +48,6 @@ pub(crate) async fn book(node: &NodeHandle<Ledger>, lines: std::ops::Range<u64>)
 
 pub(crate) async fn lines(node: &NodeHandle<Ledger>) -> BTreeSet<u64> {
     node.with(|ledger, _| ledger.0.clone()).await.unwrap()
-}
-
-/// Formats an error and its causes as one line.
-pub(crate) fn error_chain(error: JoinError) -> String {
-    Error::from(error).chain().map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }
 
 /// Asserts that the join failed with a data error, and returns the message without the directory prefix.

@@ -1,12 +1,12 @@
 //! Tests that channels and large replies fill a slow link without delaying small calls. Runs in virtual time.
 
-use devts::sim::{Plan, Shared, World};
+use devts::sim::{Plan, Shared};
 use devts::{Bytes, Channel, Config, Context, Event, Node, NodeHandle, Result};
+use devts_fixtures::{SECOND, with_world};
 use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
 const TEN_MEGABITS: &str = "latency 1ms rate 1250000";
 
 /// Requests this many bytes.
@@ -95,26 +95,24 @@ impl Pair {
 
 /// `windows` has the channel windows of the sender and the receiver, unless they are the default.
 fn with_pair<T>(link: &str, windows: [Option<usize>; 2], test: impl AsyncFnOnce(Pair) -> T) -> T {
-    let world = World::new(1);
-    let join = async |name, window: Option<usize>| {
-        let mut config = Config::lan();
-        config.engine.channel_window = window.unwrap_or(config.engine.channel_window);
-        devts::join("n1:4000", Sink::default())
-            .config(config)
-            .runtime(world.machine(name))
-            .bind(4000)
-            .await
-            .unwrap()
-    };
-    let scenario = async {
+    with_world(1, async |world| {
+        let join = async |name, window: Option<usize>| {
+            let mut config = Config::lan();
+            config.engine.channel_window = window.unwrap_or(config.engine.channel_window);
+            devts::join("n1:4000", Sink::default())
+                .config(config)
+                .runtime(world.machine(name))
+                .bind(4000)
+                .await
+                .unwrap()
+        };
         let pair = Pair { sender: join("n1", windows[0]).await, receiver: join("n2", windows[1]).await };
         world.sleep(SECOND).await;
         world
             .apply(&Plan::parse(&format!("at 0s slow n1 from n2 {link}"), 2).unwrap().steps[0].fault)
             .unwrap();
         test(pair).await
-    };
-    world.block_on(scenario).unwrap()
+    })
 }
 
 #[test]

@@ -6,6 +6,7 @@ use devts::NodeId;
 use devts::errors::{JoinError, Refusal};
 use devts::security::{Keyring, NoSecurity};
 use devts::sim::{SimCluster, World};
+use devts_fixtures::{Operate, with_world};
 use rcgen::{
     CertificateParams, ExtendedKeyUsagePurpose, KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_RSA_SHA256,
     date_time_ymd,
@@ -282,10 +283,7 @@ fn certificate_authority_can_be_rotated_at_run_time() {
     let new = Authority::new("new");
     let (world, cluster, files) = four_nodes(&old);
     let seen = world.block_on(async {
-        for node in 0..3 {
-            cluster.start(node).unwrap();
-            world.sleep(Duration::from_secs(5)).await;
-        }
+        cluster.start_in_turn(0..3, Duration::from_secs(5)).await;
         for step in 0..3 {
             for files in &files[..3] {
                 match step {
@@ -301,8 +299,7 @@ fn certificate_authority_can_be_rotated_at_run_time() {
         let refused = cluster.running().iter().filter(|node| node.view().len() == 1).count();
         files[3].write("ca.pem", new.pem());
         files[3].write_node(new.sign(&node(&[])));
-        cluster.start(3).unwrap();
-        world.sleep(Duration::from_secs(5)).await;
+        cluster.start_and_wait(3, Duration::from_secs(5)).await;
         let seen = |node: &devts::NodeHandle<Ledger>| (node.view().len(), node.counted().engine.failed);
         (refused, cluster.running().iter().map(seen).collect::<Vec<_>>())
     });
@@ -314,16 +311,12 @@ fn invalid_renewal_keeps_the_previous_certificate() {
     let authority = Authority::new("test");
     let (world, cluster, files) = four_nodes(&authority);
     let seen = world.block_on(async {
-        for node in 0..3 {
-            cluster.start(node).unwrap();
-            world.sleep(Duration::from_secs(5)).await;
-        }
+        cluster.start_in_turn(0..3, Duration::from_secs(5)).await;
         files[0].write("node.pem", "");
         files[1].write("ca.pem", Authority::new("other").pem()); // not the certificate's issuer
         files[2].write_node(authority.sign(&node(&["urn:devts:node:000000000000beef"]))); // wrong id
         world.sleep(Duration::from_secs(65)).await;
-        cluster.start(3).unwrap();
-        world.sleep(Duration::from_secs(5)).await;
+        cluster.start_and_wait(3, Duration::from_secs(5)).await;
         let seen = |node: &devts::NodeHandle<Ledger>| {
             let counted = node.counted();
             (node.view().len(), counted.untrusted, counted.engine.refused)
@@ -342,8 +335,7 @@ fn adding_a_ca_keeps_links_whose_certificates_have_expired() {
     let seen = world.block_on(async {
         for (node, files) in files[..3].iter().enumerate() {
             files.write_node(authority.sign(&short));
-            cluster.start(node).unwrap();
-            world.sleep(Duration::from_secs(5)).await;
+            cluster.start_and_wait(node, Duration::from_secs(5)).await;
         }
         world.sleep(Duration::from_secs(50)).await;
         for files in &files[..3] {
@@ -376,12 +368,10 @@ fn expired_or_premature_renewal_does_not_replace_a_valid_certificate() {
     {
         let (world, cluster, files) = four_nodes(&authority);
         let seen = world.block_on(async {
-            cluster.start(0).unwrap();
-            world.sleep(Duration::from_secs(5)).await;
+            cluster.start_and_wait(0, Duration::from_secs(5)).await;
             files[0].write_node(renewed);
             world.sleep(Duration::from_secs(65)).await;
-            cluster.start(1).unwrap();
-            world.sleep(Duration::from_secs(5)).await;
+            cluster.start_and_wait(1, Duration::from_secs(5)).await;
             let seen = |node: &devts::NodeHandle<Ledger>| (node.view().len(), node.counted().untrusted);
             cluster.running().iter().map(seen).collect::<Vec<_>>()
         });
@@ -397,12 +387,10 @@ fn future_dated_certificate_is_used_once_it_becomes_valid() {
     let (world, cluster, files) = four_nodes(&authority);
     let seen = world.block_on(async {
         files[0].write_node(authority.sign(&valid_between(0, 200)));
-        cluster.start(0).unwrap();
-        world.sleep(Duration::from_secs(5)).await;
+        cluster.start_and_wait(0, Duration::from_secs(5)).await;
         files[0].write_node(authority.sign(&valid_between(105, 7200)));
         world.sleep(Duration::from_secs(295)).await;
-        cluster.start(1).unwrap();
-        world.sleep(Duration::from_secs(5)).await;
+        cluster.start_and_wait(1, Duration::from_secs(5)).await;
         cluster.running().iter().map(|node| (node.view().len(), node.counted().untrusted)).collect::<Vec<_>>()
     });
     assert_eq!(seen.unwrap(), [(2, 0); 2]);
@@ -418,22 +406,17 @@ fn renewed_certificate_is_checked_against_each_node_id() {
     let files = authority.files(&node(&[&urns[0], &urns[1]]));
     let shared = files.load().unwrap();
     let other = authority.certificates(&node(&[]));
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 3, move |place| {
-        let certificates = if place.node() < 2 { &shared } else { &other };
-        devts::join(place.seeds(), Ledger::default()).security(certificates.clone())
-    });
-    let seen = world.block_on(async {
-        for node in 0..2 {
-            cluster.start(node).unwrap();
-            world.sleep(Duration::from_secs(5)).await;
-        }
+    let seen = with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 3, move |place| {
+            let certificates = if place.node() < 2 { &shared } else { &other };
+            devts::join(place.seeds(), Ledger::default()).security(certificates.clone())
+        });
+        cluster.start_in_turn(0..2, Duration::from_secs(5)).await;
         files.write_node(authority.sign(&node(&[&urns[0]])));
         world.sleep(Duration::from_secs(65)).await;
-        cluster.start(2).unwrap();
-        world.sleep(Duration::from_secs(5)).await;
+        cluster.start_and_wait(2, Duration::from_secs(5)).await;
         let seen = |node: &devts::NodeHandle<Ledger>| (node.view().len(), node.counted().engine.refused);
         cluster.running().iter().map(seen).collect::<Vec<_>>()
     });
-    assert_eq!(seen.unwrap(), [(3, 0); 3]);
+    assert_eq!(seen, [(3, 0); 3]);
 }

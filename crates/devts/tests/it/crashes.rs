@@ -3,10 +3,9 @@
 use crate::common::with_day;
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Bytes, Context, Event, Node, NodeHandle};
+use devts_fixtures::nodes::Gateway;
+use devts_fixtures::{Operate, SECOND, with_world};
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize, Event)]
 #[event("total.add")]
@@ -67,9 +66,7 @@ fn alone(world: &World) -> SimCluster<Total> {
 
 /// Starts a node that is down.
 async fn start(cluster: &SimCluster<Total>, node: usize) -> NodeHandle<Total> {
-    cluster.start(node).unwrap();
-    cluster.world().sleep(5 * SECOND).await;
-    cluster.node(node).expect("the node has started")
+    cluster.joined_after(node, 5 * SECOND).await
 }
 
 /// Kills a node and restarts it.
@@ -84,13 +81,12 @@ async fn state(node: &NodeHandle<Total>) -> (u64, u64) {
 
 #[test]
 fn the_events_of_a_forgotten_node_are_applied_once() {
-    let world = World::new(1);
-    let config = with_day(10 * SECOND);
-    let clock = world.clone();
-    let cluster = SimCluster::new(&world, 2, move |place| {
-        devts::join(place.seeds(), Total::new(&clock)).config(config.clone()).data("total")
-    });
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let config = with_day(10 * SECOND);
+        let clock = world.clone();
+        let cluster = SimCluster::new(world, 2, move |place| {
+            devts::join(place.seeds(), Total::new(&clock)).config(config.clone()).data("total")
+        });
         let [emitter, node] = [start(&cluster, 0).await, start(&cluster, 1).await];
         for _ in 0..50 {
             emitter.emit(Add(1)).await.unwrap();
@@ -103,22 +99,15 @@ fn the_events_of_a_forgotten_node_are_applied_once() {
         assert_eq!(state(&node).await, (50, 1));
         assert_eq!(state(&restart(&cluster, 1).await).await, (50, 1));
     });
-    outcome.unwrap();
 }
-
-struct Gateway;
-
-#[devts::node("gateway")]
-impl Node for Gateway {}
 
 #[test]
 fn the_first_node_of_a_kind_has_all_events_since_it_joined() {
-    let world = World::new(1);
-    let clock = world.clone();
-    let cluster = SimCluster::new(&world, 1, move |_| {
-        devts::join("gateway:4000", Total::new(&clock)).must_join().data("total")
-    });
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let clock = world.clone();
+        let cluster = SimCluster::new(world, 1, move |_| {
+            devts::join("gateway:4000", Total::new(&clock)).must_join().data("total")
+        });
         let machine = world.machine("gateway");
         let address = format!("{}:4000", machine.ip());
         let gateway = devts::join((), Gateway).runtime(machine).bind(address).await.unwrap();
@@ -133,14 +122,12 @@ fn the_first_node_of_a_kind_has_all_events_since_it_joined() {
         assert_eq!(state(&node).await, (200, 0));
         assert_eq!(state(&restart(&cluster, 0).await).await, (200, 0));
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn direct_change_in_an_emitting_turn_is_persisted_within_a_second() {
-    let world = World::new(1);
-    let cluster = alone(&world);
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = alone(world);
         let node = start(&cluster, 0).await;
         let changed = node.with(|total, cx: &mut Context<Total>| {
             total.note = 7;
@@ -151,14 +138,12 @@ fn direct_change_in_an_emitting_turn_is_persisted_within_a_second() {
         world.sleep(SECOND * 3 / 2).await;
         assert_eq!(state(&restart(&cluster, 0).await).await, (1, 7));
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn change_that_reverts_to_the_checkpointed_state_is_persisted() {
-    let world = World::new(1);
-    let cluster = alone(&world);
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = alone(world);
         let node = start(&cluster, 0).await;
         node.with(|total, _| total.sum = 5).await.unwrap();
         world.sleep(2 * SECOND).await;
@@ -171,14 +156,12 @@ fn change_that_reverts_to_the_checkpointed_state_is_persisted() {
         world.sleep(2 * SECOND).await;
         assert_eq!(state(&restart(&cluster, 0).await).await, (5, 0));
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn slow_log_replay_does_not_time_out_the_join() {
-    let world = World::new(1);
-    let cluster = alone(&world);
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = alone(world);
         let node = start(&cluster, 0).await;
         let emitted = node.with(|total, cx: &mut Context<Total>| {
             total.sum += 1000;
@@ -186,32 +169,26 @@ fn slow_log_replay_does_not_time_out_the_join() {
         });
         emitted.await.unwrap().unwrap();
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
-        cluster.start(0).unwrap();
-        world.sleep(110 * SECOND).await;
-        let node = cluster.node(0).expect("the node has joined after 100 s of replay");
+        let node = cluster.joined_after(0, 110 * SECOND).await;
         assert_eq!(state(&node).await, (1000, 0));
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn slow_opening_of_the_data_directory_does_not_time_out_the_join() {
-    let world = World::new(1);
-    let cluster = alone(&world);
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = alone(world);
         let node = start(&cluster, 0).await;
         node.emit(Padding(vec![7; 50_000].into())).await.unwrap();
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
         // Recovery rewrites the tail of the log, which takes 50 s at this speed.
         let disk = cluster.machine(0).expect("the machine exists").disk();
         disk.set_speed(Some(1000));
-        cluster.start(0).unwrap();
-        world.sleep(10 * SECOND).await;
+        cluster.start_and_wait(0, 10 * SECOND).await;
         disk.set_speed(None);
         world.sleep(50 * SECOND).await;
         assert!(cluster.node(0).is_some());
     });
-    outcome.unwrap();
 }
 
 /// An event without a handler, used to fill the log.
@@ -221,9 +198,8 @@ struct Padding(Bytes);
 
 #[test]
 fn repeated_crashes_do_not_grow_the_log() {
-    let world = World::new(1);
-    let cluster = alone(&world);
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = alone(world);
         let disk = cluster.machine(0).expect("the machine exists").disk();
         let mut node = start(&cluster, 0).await;
         for round in 1..=6 {
@@ -235,5 +211,4 @@ fn repeated_crashes_do_not_grow_the_log() {
             assert!(used < 16 + 6 + 4 + 1, "{used} MiB after {round} crashes");
         }
     });
-    outcome.unwrap();
 }

@@ -1,13 +1,12 @@
 //! Tests write amplification: a node writes roughly as much as has changed, yet persists every acknowledged
 //! change. Runs in virtual time.
 
-use devts::sim::{Fault, Machine, World};
+use devts::sim::{Fault, Machine};
 use devts::{Context, Event, Node, NodeHandle, Result};
+use devts_fixtures::nodes::Quiet;
+use devts_fixtures::{SECOND, with_world};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
-use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize, Event)]
 #[event("house.temperature")]
@@ -64,11 +63,6 @@ impl Node for House {
     }
 }
 
-struct Porch;
-
-#[devts::node("porch")]
-impl Node for Porch {}
-
 /// The size of the state in bytes.
 const STATE: u64 = 100_000;
 
@@ -79,12 +73,11 @@ async fn house(machine: &Machine) -> NodeHandle<House> {
 
 /// Returns the number of bytes that the house writes in five minutes. Every two seconds it receives an event
 /// and `turn` runs.
-fn written(turn: impl AsyncFn(&NodeHandle<House>, &NodeHandle<Porch>, u32)) -> u64 {
-    let world = World::new(1);
-    let [house, porch] = ["house", "porch"].map(|name| world.machine(name));
-    let outcome = world.block_on(async {
+fn written(turn: impl AsyncFn(&NodeHandle<House>, &NodeHandle<Quiet>, u32)) -> u64 {
+    with_world(1, async |world| {
+        let [house, porch] = ["house", "porch"].map(|name| world.machine(name));
         let node = self::house(&house).await;
-        let porch = devts::join("house:4000", Porch).runtime(porch).bind(4000).must_join().await.unwrap();
+        let porch = devts::join("house:4000", Quiet).runtime(porch).bind(4000).must_join().await.unwrap();
         world.sleep(5 * SECOND).await; // wait for the initial checkpoint
         // No checkpoint truncates the log during this test, so the growth in disk usage equals the bytes
         // written.
@@ -96,8 +89,7 @@ fn written(turn: impl AsyncFn(&NodeHandle<House>, &NodeHandle<Porch>, u32)) -> u
             world.sleep(3 * SECOND / 2).await;
         }
         house.disk().used() - before
-    });
-    outcome.unwrap()
+    })
 }
 
 #[test]
@@ -124,11 +116,10 @@ fn turns_that_emit_their_change_rarely_write_the_full_state() {
 /// This must also hold if the change is directly surrounded by events, read-only turns and turns that emit.
 #[test]
 fn direct_changes_between_events_are_persisted_promptly() {
-    let world = World::new(1);
-    let [machine, porch] = ["house", "porch"].map(|name| world.machine(name));
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let [machine, porch] = ["house", "porch"].map(|name| world.machine(name));
         let mut node = house(&machine).await;
-        let porch = devts::join("house:4000", Porch).runtime(porch).bind(4000).must_join().await.unwrap();
+        let porch = devts::join("house:4000", Quiet).runtime(porch).bind(4000).must_join().await.unwrap();
         world.sleep(5 * SECOND).await;
         for round in 0..8 {
             let name = format!("round {round}");
@@ -154,5 +145,4 @@ fn direct_changes_between_events_are_persisted_promptly() {
             world.sleep(5 * SECOND).await;
         }
     });
-    outcome.unwrap();
 }

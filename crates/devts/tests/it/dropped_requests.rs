@@ -1,16 +1,15 @@
 //! Tests that a request whose future is dropped gives back what it holds at its peer. Runs in virtual time.
 
-use crate::common::load::{Outcome, offer};
 use devts::errors::RequestError;
 use devts::sim::{Fault, World};
 use devts::{Context, Deferred, Event, Node, NodeHandle, Reply};
+use devts_fixtures::load::{Outcome, offer};
+use devts_fixtures::{HOUR, SECOND, with_world};
 use futures_util::future::{join, join_all, select};
 use serde::{Deserialize, Serialize};
 use std::pin::pin;
 use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
-const HOUR: Duration = Duration::from_secs(3600);
 /// The default of `engine.requests`.
 const SLOTS: usize = 256;
 
@@ -78,8 +77,7 @@ impl Pair {
 }
 
 fn with_pair(discards_abandoned: bool, test: impl AsyncFnOnce(&Pair)) {
-    let world = World::new(1);
-    let scenario = async {
+    with_world(1, async |world| {
         let join = async |name| {
             let news = News { discards_abandoned, ..News::default() };
             devts::join("n1:4000", news).runtime(world.machine(name)).bind(4000).await.unwrap()
@@ -87,8 +85,7 @@ fn with_pair(discards_abandoned: bool, test: impl AsyncFnOnce(&Pair)) {
         let pair = Pair { world: world.clone(), server: join("n1").await, client: join("n2").await };
         world.sleep(SECOND).await;
         test(&pair).await;
-    };
-    world.block_on(scenario).unwrap();
+    });
 }
 
 #[test]

@@ -4,7 +4,8 @@ use crate::common::{ArcRuntime, Ledger, Note, Page, ledger, life, seeds, stop, u
 use devts::security::NoSecurity;
 use devts::sim::Sim;
 use devts::{Builder, Bytes, Context, Event, FeedItem, Node, NodeHandle};
-use devts_sim::{Fault, Machine, World};
+use devts_fixtures::{SECOND, with_world};
+use devts_sim::{Fault, Machine};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +27,6 @@ in_virtual_time!(
     hanging_handler_does_not_delay_emitters_of_another_kind,
     hanging_handler_does_not_delay_an_ignored_emitter_that_its_node_follows,
 );
-
-const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Event)]
 #[event("chat.said")]
@@ -358,10 +357,9 @@ fn disk_contains(machine: &Machine, text: &str) -> bool {
 #[test]
 fn journal_has_no_event_of_an_ignored_kind_and_a_restart_does_not_miss_them() {
     for seed in seeds() {
-        let world = World::new(seed);
-        let machine = world.machine("n1");
-        let other: ArcRuntime = Arc::new(world.machine("n2"));
-        let test = async {
+        with_world(seed, async |world| {
+            let machine = world.machine("n1");
+            let other: ArcRuntime = Arc::new(world.machine("n2"));
             let address = format!("{}:2233", world.at(1).unwrap().ip());
             let chat = devts::join((), Chat::default()).runtime(other.clone()).bind(address);
             let chat = chat.security(NoSecurity::plaintext_i_accept_the_risk()).await.unwrap();
@@ -386,8 +384,7 @@ fn journal_has_no_event_of_an_ignored_kind_and_a_restart_does_not_miss_them() {
             world.sleep(20 * SECOND).await;
             assert_eq!(total(&node).await, 1);
             assert_no_gaps(&node).await;
-        };
-        world.block_on(test).unwrap();
+        });
     }
 }
 
@@ -395,17 +392,16 @@ fn journal_has_no_event_of_an_ignored_kind_and_a_restart_does_not_miss_them() {
 #[test]
 fn stored_events_do_not_reach_a_node_of_another_name() {
     for seed in seeds() {
-        let world = World::new(seed);
-        let mut machines = [world.machine("n1"), world.machine("n2"), world.machine("n3")];
-        let seed_address = format!("{}:2233", machines[0].ip());
-        let start = |machine: &Machine, name: Option<&str>| {
-            let node = devts::join(seed_address.as_str(), Ledger::default()).runtime(machine.clone());
-            let node = node
-                .bind(format!("{}:2233", machine.ip()))
-                .security(NoSecurity::plaintext_i_accept_the_risk());
-            name.into_iter().fold(node.data("data"), Builder::name)
-        };
-        let test = async {
+        with_world(seed, async |world| {
+            let mut machines = [world.machine("n1"), world.machine("n2"), world.machine("n3")];
+            let seed_address = format!("{}:2233", machines[0].ip());
+            let start = |machine: &Machine, name: Option<&str>| {
+                let node = devts::join(seed_address.as_str(), Ledger::default()).runtime(machine.clone());
+                let node = node
+                    .bind(format!("{}:2233", machine.ip()))
+                    .security(NoSecurity::plaintext_i_accept_the_risk());
+                name.into_iter().fold(node.data("data"), Builder::name)
+            };
             let views = start(&machines[0], Some("views")).await.unwrap();
             let unnamed = start(&machines[1], None).await.unwrap();
             unnamed.emit(Note(1)).include_self().await.unwrap();
@@ -426,8 +422,7 @@ fn stored_events_do_not_reach_a_node_of_another_name() {
             assert_eq!((total(&views).await, total(&unnamed).await), (2, 1));
             assert_no_gaps(&views).await;
             assert_no_gaps(&unnamed).await;
-        };
-        world.block_on(test).unwrap();
+        });
     }
 }
 

@@ -6,6 +6,7 @@ use devts::closures::{Cx, State, app};
 use devts::errors::{EverywhereError, UnconfirmedReason as Reason};
 use devts::settings::OnPanic;
 use devts::{Builder, Cluster, Config, Context, Error, Event, Node, NodeHandle, NodeId, Result};
+use devts_fixtures::SECOND;
 use futures_util::future::{join, join_all, join3, try_join_all};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -31,8 +32,6 @@ in_virtual_time!(
     waiting_in_a_turn_fails_instead_of_deadlocking,
     handlers_of_two_nodes_can_wait_for_each_other_in_the_background,
 );
-
-const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize, Event)]
 #[event("sum.change")]

@@ -1,21 +1,20 @@
 //! Tests a peer that completes the handshake and then sends false membership reports.
 
 use crate::common::{ArcRuntime, ledger};
-use crate::local_node::{encoded, handshake_frames};
 use devts::errors::StopError;
+use devts_fixtures::local_node::{encoded, handshake_frames};
+use devts_fixtures::with_world;
 use devts_proto::checksum::crc32c;
 use devts_proto::claim::Claim;
 use devts_proto::wire::{Decoder, Frame};
-use devts_sim::World;
 use futures_util::{AsyncReadExt, AsyncWriteExt};
 use std::sync::Arc;
 use std::time::Duration;
 
 #[test]
 fn node_stops_when_its_incarnation_counter_is_exhausted() {
-    let world = World::new(1);
-    let [runtime, liar] = ["n1", "liar"].map(|name| Arc::new(world.machine(name)) as ArcRuntime);
-    let outcome = world.block_on(async {
+    let outcome = with_world(1, async |world| {
+        let [runtime, liar] = ["n1", "liar"].map(|name| Arc::new(world.machine(name)) as ArcRuntime);
         let node = ledger(&runtime, ()).await.unwrap();
         let mut stream = liar.transport().connect(node.address()).await.unwrap();
         stream.write_all(&handshake_frames(99).iter().flat_map(encoded).collect::<Vec<u8>>()).await.unwrap();
@@ -40,5 +39,5 @@ fn node_stops_when_its_incarnation_counter_is_exhausted() {
         runtime.sleep(Duration::from_secs(1)).await;
         node.stopped().await
     });
-    assert_eq!(outcome.unwrap(), Err(StopError::Exhausted));
+    assert_eq!(outcome, Err(StopError::Exhausted));
 }

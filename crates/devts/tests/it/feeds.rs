@@ -1,9 +1,9 @@
 //! Tests of `toolkit::FeedSender`: its feeds end with their node, are bounded, and wait for the disk.
 
 use devts::FeedItem::{Item, Lagged};
-use devts::sim::World;
 use devts::toolkit::FeedSender;
 use devts::{Context, Event, Feed, FeedItem, Node, NodeHandle, Result};
+use devts_fixtures::try_with_world;
 use futures_util::future::join;
 use futures_util::{FutureExt, StreamExt};
 use serde::{Deserialize, Serialize};
@@ -34,10 +34,11 @@ impl Node for Shop {
 }
 
 fn with_shop(test: impl AsyncFnOnce(NodeHandle<Shop>, &FeedSender<u32>) -> Result) {
-    let world = World::new(1);
-    let sender = Arc::new(FeedSender::new(2));
-    let joining = devts::join((), Shop(sender.clone())).data("shop").runtime(world.machine("a"));
-    world.block_on(async { test(joining.await?, &sender).await }).unwrap().unwrap();
+    try_with_world(1, async |world| {
+        let sender = Arc::new(FeedSender::new(2));
+        let joining = devts::join((), Shop(sender.clone())).data("shop").runtime(world.machine("a"));
+        test(joining.await?, &sender).await
+    });
 }
 
 async fn remaining(node: &NodeHandle<Shop>, feed: Feed<u32>) -> Vec<FeedItem<u32>> {

@@ -3,8 +3,8 @@
 
 use devts::handlers::Rejected;
 use devts::membership::PeerEvent;
-use devts::sim::World;
 use devts::{Context, Event, Feed, FeedItem, Node};
+use devts_fixtures::with_world;
 use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -59,8 +59,7 @@ fn drain<E>(feed: &mut Feed<E>) -> Vec<Option<u64>> {
 /// Asserts that a subscriber to `Followed` lags by three when a peer sends three `Emitted` events, and that
 /// the node gets `report`.
 fn assert_lags<Followed: Event + Default, Emitted: Event + Default>(report: &str) {
-    let world = World::new(1);
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
         let node = devts::join((), Chat::default()).runtime(world.machine("a")).await.unwrap();
         let mut feed = node.follow::<Followed>();
         let emitter = devts::join(node.address(), Chat::default()).runtime(world.machine("b")).await.unwrap();
@@ -75,7 +74,6 @@ fn assert_lags<Followed: Event + Default, Emitted: Event + Default>(report: &str
         assert_eq!(drain(&mut feed), [None, Some(3), None]);
         assert_eq!(node.counted().unknown, 3);
     });
-    outcome.unwrap();
 }
 
 #[test]
@@ -95,8 +93,7 @@ fn subscriber_sees_older_version_with_a_conflicting_schema_as_lag() {
 
 #[test]
 fn outdated_subscriber_lags_while_up_to_date_ones_receive_the_event() {
-    let world = World::new(1);
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
         let node = devts::join((), Handling).runtime(world.machine("a")).await.unwrap();
         let mut old = node.follow::<First>();
         let mut new = node.follow::<Second>();
@@ -105,5 +102,4 @@ fn outdated_subscriber_lags_while_up_to_date_ones_receive_the_event() {
         world.sleep(Duration::from_secs(1)).await;
         assert_eq!([drain(&mut old), drain(&mut new)], [[Some(1), None], [None, None]]);
     });
-    outcome.unwrap();
 }

@@ -3,10 +3,10 @@
 
 use devts::sim::{Machine, Shared, World};
 use devts::{Builder, Config, Context, Event, Node, NodeHandle, Process, Result};
+use devts_fixtures::{SECOND, try_with_world, wait_while, with_history};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
 /// The bytes that an fsync counts for on a simulated disk.
 const FSYNC_BYTES: u64 = 4096;
 
@@ -109,9 +109,7 @@ impl Instance {
 }
 
 fn with_short_history() -> Config {
-    let mut config = Config::lan();
-    config.engine.history = 1 << 20;
-    config
+    with_history(1 << 20)
 }
 
 fn with_instances(directory: Option<&str>, test: impl AsyncFnOnce(&World, &[Instance]) -> Result) {
@@ -126,8 +124,7 @@ fn with_configured(
     configure: impl Fn(Builder<Rooms>) -> Builder<Rooms>,
     test: impl AsyncFnOnce(&World, &[Instance]) -> Result,
 ) {
-    let world = World::new(1);
-    let scenario = async {
+    try_with_world(1, async |world| {
         let mut instances = Vec::new();
         for name in ["n0", "n1", "n2"] {
             let host = world.machine(name);
@@ -136,9 +133,8 @@ fn with_configured(
             instances.push(Instance { node, process, host });
         }
         world.sleep(SECOND).await;
-        test(&world, &instances).await
-    };
-    world.block_on(scenario).unwrap().unwrap();
+        test(world, &instances).await
+    });
 }
 
 #[test]
@@ -369,9 +365,7 @@ fn wait_in_progress_ends_as_soon_as_its_member_steps_aside() {
             world.now()
         };
         let stepped_aside = async {
-            while peer.counts_on(hung) && world.now() < 300 * SECOND {
-                world.sleep(SECOND / 100).await;
-            }
+            wait_while(world, SECOND / 100, || peer.counts_on(hung) && world.now() < 300 * SECOND).await;
             world.now()
         };
         let (confirmed_at, aside_at) = futures_util::future::join(confirmed, stepped_aside).await;

@@ -8,13 +8,11 @@ use crate::common::{ArcRuntime, until, with_day};
 use devts::handlers::Gap;
 use devts::sim::{SimCluster, World};
 use devts::{Config, Context, Node, NodeHandle};
+use devts_fixtures::{Operate, SECOND, with_world};
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 on_every_runtime!(empty_founder_adopts_the_persisted_state_of_a_joiner);
-
-const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 struct Notes {
@@ -66,7 +64,7 @@ fn nodes(world: &World, seeds: &'static [&str]) -> SimCluster<Notes> {
 async fn book_and_stop(cluster: &SimCluster<Notes>) {
     cluster.heal();
     cluster.world().sleep(5 * SECOND).await;
-    cluster.node(0).expect("the node is running").emit(Booked(7)).include_self().await.unwrap();
+    cluster.handle(0).emit(Booked(7)).include_self().await.unwrap();
     for node in cluster.running() {
         cluster.world().sleep(SECOND).await;
         node.stop().await.unwrap();
@@ -74,14 +72,12 @@ async fn book_and_stop(cluster: &SimCluster<Notes>) {
 }
 
 async fn start(cluster: &SimCluster<Notes>, node: usize) {
-    cluster.start(node).unwrap();
-    cluster.world().sleep(20 * SECOND).await;
+    cluster.start_and_wait(node, 20 * SECOND).await;
 }
 
 /// Returns the numbers of lines, missed events and merges of a node.
 async fn seen(cluster: &SimCluster<Notes>, node: usize) -> (usize, u64, u64) {
-    let node = cluster.node(node).expect("the node is running");
-    node.with(|notes, _| (notes.lines.len(), notes.missed, notes.merges)).await.unwrap()
+    cluster.handle(node).with(|notes, _| (notes.lines.len(), notes.missed, notes.merges)).await.unwrap()
 }
 
 /// The joiner received the event as part of a snapshot, so it is not in any event history.
@@ -110,15 +106,13 @@ async fn empty_founder_adopts_the_persisted_state_of_a_joiner(runtime: ArcRuntim
 #[ignore = "slow"]
 fn founder_that_lost_its_disk_restores_the_state_of_a_joiner() {
     for seed in 0..10 {
-        let world = World::new(seed);
-        let cluster = nodes(&world, &SEEDS);
-        let outcome = world.block_on(async {
+        with_world(seed, async |world| {
+            let cluster = nodes(world, &SEEDS);
             book_and_stop(&cluster).await;
             start(&cluster, 0).await;
             start(&cluster, 1).await;
             assert_eq!(seen(&cluster, 0).await, (1, 0, 0), "seed {seed}");
         });
-        outcome.unwrap();
     }
 }
 
@@ -127,10 +121,9 @@ fn founder_that_lost_its_disk_restores_the_state_of_a_joiner() {
 #[test]
 fn a_gap_closes_when_any_member_has_the_events() {
     for (before, after) in [(0, 0), (150, 0), (0, 400)] {
-        let world = World::new(1);
-        let cluster = nodes(&world, &["worker:4000"]);
-        let outcome = world.block_on(async {
-            let _worker = worker_with(&world, config()).await;
+        with_world(1, async |world| {
+            let cluster = nodes(world, &["worker:4000"]);
+            let _worker = worker_with(world, config()).await;
             book_and_stop(&cluster).await;
             world.sleep(before * SECOND).await;
             start(&cluster, 0).await;
@@ -139,18 +132,16 @@ fn a_gap_closes_when_any_member_has_the_events() {
             start(&cluster, 1).await;
             assert_eq!(seen(&cluster, 0).await, (1, 1, 1), "after {before} s and {after} s");
         });
-        outcome.unwrap();
     }
 }
 
 /// The event is lost for good. Only the two joins may cause a snapshot.
 #[test]
 fn no_snapshot_is_taken_for_a_gap_that_all_members_have() {
-    let world = World::new(1);
-    let cluster =
-        SimCluster::new(&world, 3, |_| devts::join("worker:4000", Notes::default()).config(config()));
-    let outcome = world.block_on(async {
-        let _worker = worker_with(&world, config()).await;
+    with_world(1, async |world| {
+        let cluster =
+            SimCluster::new(world, 3, |_| devts::join("worker:4000", Notes::default()).config(config()));
+        let _worker = worker_with(world, config()).await;
         book_and_stop(&cluster).await;
         for node in 0..3 {
             start(&cluster, node).await;
@@ -162,5 +153,4 @@ fn no_snapshot_is_taken_for_a_gap_that_all_members_have() {
         }
         assert_eq!(snapshots, 2);
     });
-    outcome.unwrap();
 }

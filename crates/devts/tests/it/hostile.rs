@@ -1,11 +1,13 @@
 //! Tests faults that scenario scripts cannot express: corrupted bytes, connections from clients that are not
 //! nodes, and unknown events.
 
+use crate::common::tap::{Listening, Tap};
 use devts::errors::RequestError;
 use devts::handlers::Rejected;
 use devts::membership::PeerEvent;
-use devts::rt::{Accepted, BoxFuture, Listener, Runtime, Stream, Transport};
+use devts::rt::{BoxFuture, Runtime, Stream, Transport};
 use devts::{Builder, Context, Event, Node, NodeHandle, NodeId};
+use devts_fixtures::forward;
 use devts_sim::{Fault, Machine, MachineId, Rng, World};
 use futures_util::{AsyncReadExt, AsyncWriteExt};
 use serde::{Deserialize, Serialize};
@@ -13,9 +15,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex};
-use std::task::{Context as Cx, Poll};
 use std::time::Duration;
 
 const MS: Duration = Duration::from_millis(1);
@@ -157,79 +157,25 @@ impl Damaging {
         let damage = Damage { rng: Rng::new(seed), left: 500, flipped: 0 };
         Damaging { inner, damage: Arc::new(Mutex::new(damage)) }
     }
+}
 
-    fn wrap(&self, inner: Box<dyn Stream>) -> Box<dyn Stream> {
-        Box::new(Damaged { inner, damage: self.damage.clone() })
+impl Tap for Damaging {
+    fn after_read(&mut self, bytes: &mut [u8]) {
+        self.damage.lock().unwrap().pass(bytes);
     }
 }
 
 impl Transport for Damaging {
-    fn listen(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Listener>>> {
-        let this = self.clone();
-        let listening = self.inner.listen(address);
-        Box::pin(async move {
-            let inner = listening.await?;
-            Ok(Box::new(DamagingListener { inner, damaging: this }) as Box<dyn Listener>)
-        })
+    forward!(inner: resolve);
+
+    fn listen(&self, address: SocketAddr) -> Listening {
+        self.on_listener(self.inner.listen(address))
     }
 
     fn connect(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Stream>>> {
         let this = self.clone();
         let connecting = self.inner.connect(address);
-        Box::pin(async move { Ok(this.wrap(connecting.await?)) })
-    }
-
-    fn resolve(&self, name: String) -> BoxFuture<io::Result<Vec<SocketAddr>>> {
-        self.inner.resolve(name)
-    }
-}
-
-#[derive(Debug)]
-struct DamagingListener {
-    inner: Box<dyn Listener>,
-    damaging: Damaging,
-}
-
-impl Listener for DamagingListener {
-    fn address(&self) -> SocketAddr {
-        self.inner.address()
-    }
-
-    fn accept(&self) -> Pin<Box<dyn Future<Output = io::Result<Accepted>> + Send + '_>> {
-        Box::pin(async move {
-            let (stream, from) = self.inner.accept().await?;
-            Ok((self.damaging.wrap(stream), from))
-        })
-    }
-}
-
-#[derive(Debug)]
-struct Damaged {
-    inner: Box<dyn Stream>,
-    damage: Arc<Mutex<Damage>>,
-}
-
-impl futures_io::AsyncRead for Damaged {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Cx<'_>, out: &mut [u8]) -> Poll<io::Result<usize>> {
-        let read = Pin::new(&mut self.inner).poll_read(cx, out);
-        if let Poll::Ready(Ok(len)) = read {
-            self.damage.lock().unwrap().pass(&mut out[..len]);
-        }
-        read
-    }
-}
-
-impl futures_io::AsyncWrite for Damaged {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Cx<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write(cx, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Cx<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_flush(cx)
-    }
-
-    fn poll_close(mut self: Pin<&mut Self>, cx: &mut Cx<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_close(cx)
+        Box::pin(async move { Ok(this.on_stream(connecting.await?)) })
     }
 }
 

@@ -4,6 +4,7 @@
 use devts::NodeId;
 use devts::data::{Checkpoint, DataError, Found, Identity, Journal, Owner};
 use devts::rt::{self, Runtime};
+use devts_fixtures::forward;
 use devts_sim::{Disk, Rng, World};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -367,24 +368,11 @@ fn pending_checkpoint_keeps_the_directory_locked() {
 struct Shared(Arc<dyn rt::Disk>);
 
 impl rt::Disk for Shared {
-    fn open(&self, name: &str) -> io::Result<Box<dyn rt::File>> {
-        self.0.open(name)
-    }
-    fn list(&self) -> io::Result<Vec<String>> {
-        self.0.list()
-    }
+    forward!(0: open, list, rename, sync, lock);
+
     fn remove(&self, name: &str) -> io::Result<()> {
         self.0.remove(name)?;
         self.0.remove(name)
-    }
-    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.0.rename(from, to)
-    }
-    fn sync(&self) -> io::Result<()> {
-        self.0.sync()
-    }
-    fn lock(&self, name: &str) -> io::Result<rt::Lock> {
-        self.0.lock(name)
     }
 }
 

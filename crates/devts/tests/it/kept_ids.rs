@@ -3,16 +3,13 @@
 use crate::common::ArcRuntime;
 use devts::errors::JoinError;
 use devts::rt::Runtime;
-use devts::sim::{Faults, Run, Sim, World};
+use devts::sim::{Faults, Run, Sim};
+use devts_fixtures::nodes::Quiet;
+use devts_fixtures::with_world;
 use devts_harness::Directory;
 use std::time::Duration;
 
 on_every_runtime!(kept_id_survives_a_restart_and_belongs_to_one_node);
-
-struct Quiet;
-
-#[devts::node("quiet")]
-impl devts::Node for Quiet {}
 
 async fn kept_id_survives_a_restart_and_belongs_to_one_node(runtime: ArcRuntime) {
     let directory = Directory::new("kept-id");
@@ -28,10 +25,9 @@ async fn kept_id_survives_a_restart_and_belongs_to_one_node(runtime: ArcRuntime)
 
 #[test]
 fn error_for_a_damaged_id_says_that_the_node_will_get_a_new_one() {
-    let world = World::new(0);
-    let host = world.machine("n1");
-    let start = || devts::join((), Quiet).runtime(host.clone()).keep_id("id");
-    let test = async {
+    with_world(0, async |world| {
+        let host = world.machine("n1");
+        let start = || devts::join((), Quiet).runtime(host.clone()).keep_id("id");
         start().await.unwrap().stop().await.unwrap();
         let disk = Runtime::disk(&host, "id".as_ref()).unwrap();
         let log = disk.list().unwrap().into_iter().find(|name| name.starts_with("log-")).unwrap();
@@ -42,8 +38,7 @@ fn error_for_a_damaged_id_says_that_the_node_will_get_a_new_one() {
         disk.open(&log).unwrap().write_at(0, &[7; 200]).unwrap();
         let damaged = start().await.map(drop).unwrap_err().to_string();
         assert!(damaged.contains("is damaged") && damaged.contains(advice), "{damaged}");
-    };
-    world.block_on(test).unwrap();
+    });
 }
 
 #[test]

@@ -4,15 +4,14 @@ use devts::errors::JoinError;
 use devts::rt::{BoxFuture, Disk, Runtime, Transport, Work};
 use devts::sim::World;
 use devts::{Builder, Context, Node, NodeHandle, Result};
+use devts_fixtures::{SECOND, forward, try_with_world};
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize, Serializer};
 use std::cell::Cell;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
 /// A list with this number cannot be encoded.
 const POISON: u32 = 666;
 
@@ -29,6 +28,8 @@ struct Slow {
 }
 
 impl Runtime for Slow {
+    forward!(machine: name, spawn, sleep, now, wall, blocking, logging, fill_random, transport, disk);
+
     fn blocking_disk(&self, work: Work) -> BoxFuture<()> {
         let before = ENCODINGS.get();
         let done = self.machine.blocking_disk(work);
@@ -39,36 +40,6 @@ impl Runtime for Slow {
                 delay.await;
             }
         })
-    }
-    fn name(&self) -> &'static str {
-        self.machine.name()
-    }
-    fn spawn(&self, future: BoxFuture<()>) {
-        self.machine.spawn(future);
-    }
-    fn sleep(&self, duration: Duration) -> BoxFuture<()> {
-        self.machine.sleep(duration)
-    }
-    fn now(&self) -> Duration {
-        self.machine.now()
-    }
-    fn wall(&self) -> Duration {
-        self.machine.wall()
-    }
-    fn blocking(&self, work: Work) -> BoxFuture<()> {
-        self.machine.blocking(work)
-    }
-    fn logging(&self, work: Work) {
-        self.machine.logging(work);
-    }
-    fn fill_random(&self, buffer: &mut [u8]) -> io::Result<()> {
-        self.machine.fill_random(buffer)
-    }
-    fn transport(&self) -> Arc<dyn Transport> {
-        self.machine.transport()
-    }
-    fn disk(&self, path: &Path) -> io::Result<Arc<dyn Disk>> {
-        self.machine.disk(path)
     }
 }
 
@@ -114,9 +85,10 @@ impl Node for Numbers {
 }
 
 fn run(delay: Duration, test: impl AsyncFnOnce(&World, Arc<dyn Runtime>) -> Result) {
-    let world = World::new(1);
-    let runtime = Arc::new(Slow { machine: Arc::new(world.machine("n1")), delay });
-    world.block_on(test(&world, runtime)).unwrap().unwrap();
+    try_with_world(1, async |world| {
+        let runtime = Arc::new(Slow { machine: Arc::new(world.machine("n1")), delay });
+        test(world, runtime).await
+    });
 }
 
 fn first(runtime: &Arc<dyn Runtime>, is_event_sourced: bool) -> Builder<Numbers> {

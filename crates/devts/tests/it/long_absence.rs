@@ -6,10 +6,9 @@ use crate::common::workers::worker;
 use devts::handlers::Gap;
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Context, Event, Node, NodeHandle};
+use devts_fixtures::{Operate, SECOND, with_world};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize, Event)]
 #[event("sum.add")]
@@ -63,14 +62,12 @@ fn nodes(world: &World, count: usize, day: Duration, is_event_sourced: bool) -> 
 }
 
 async fn start(cluster: &SimCluster<Sum>, node: usize) -> NodeHandle<Sum> {
-    cluster.start(node).unwrap();
-    cluster.world().sleep(5 * SECOND).await;
-    cluster.node(node).expect("the node has started")
+    cluster.joined_after(node, 5 * SECOND).await
 }
 
 /// Stops a node gracefully and restarts it.
 async fn restart(cluster: &SimCluster<Sum>, node: usize) -> NodeHandle<Sum> {
-    cluster.node(node).expect("the node is running").stop().await.unwrap();
+    cluster.handle(node).stop().await.unwrap();
     cluster.apply(&Fault::kill(MachineId(node))).unwrap();
     start(cluster, node).await
 }
@@ -78,7 +75,7 @@ async fn restart(cluster: &SimCluster<Sum>, node: usize) -> NodeHandle<Sum> {
 async fn all(cluster: &SimCluster<Sum>, count: usize) -> Vec<u64> {
     let mut sums = Vec::new();
     for node in 0..count {
-        let node = cluster.node(node).expect("the node is running");
+        let node = cluster.handle(node);
         sums.push(node.with(|sum, _| sum.total).await.unwrap());
     }
     sums
@@ -86,22 +83,20 @@ async fn all(cluster: &SimCluster<Sum>, count: usize) -> Vec<u64> {
 
 /// Returns a node's sum and the number of events that it missed.
 async fn seen(cluster: &SimCluster<Sum>, node: usize) -> (u64, u64) {
-    let node = cluster.node(node).expect("the node is running");
-    node.with(|sum, _| (sum.total, sum.missed)).await.unwrap()
+    cluster.handle(node).with(|sum, _| (sum.total, sum.missed)).await.unwrap()
 }
 
 /// The peers have restarted and forgotten the origins of the returning node's events. They must not apply
 /// those events a second time.
 #[test]
 fn a_node_that_was_away_for_days_gets_the_new_state() {
-    let world = World::new(1);
-    let cluster = sums(&world, 3, 10 * SECOND);
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = sums(world, 3, 10 * SECOND);
         for node in 0..3 {
             start(&cluster, node).await;
         }
         for node in 0..3 {
-            cluster.node(node).expect("the node is running").emit(Add(1)).include_self().await.unwrap();
+            cluster.handle(node).emit(Add(1)).include_self().await.unwrap();
         }
         world.sleep(SECOND).await;
         assert_eq!(all(&cluster, 3).await, [3, 3, 3]);
@@ -112,12 +107,11 @@ fn a_node_that_was_away_for_days_gets_the_new_state() {
             }
             world.sleep(120 * SECOND).await;
         }
-        cluster.node(0).expect("the node is running").emit(Add(10)).include_self().await.unwrap();
+        cluster.handle(0).emit(Add(10)).include_self().await.unwrap();
         start(&cluster, 2).await;
         world.sleep(60 * SECOND).await;
         assert_eq!(all(&cluster, 3).await, [13, 13, 13]);
     });
-    outcome.unwrap();
 }
 
 /// The peers changed their state and then restarted, so no member lists the origin of the change any more.
@@ -126,18 +120,17 @@ fn a_node_that_was_away_for_days_gets_the_new_state() {
 #[ignore = "slow"]
 fn long_absent_node_gets_the_new_state_from_idle_peers() {
     for (restarts, is_unknown) in [(1, false), (2, false), (1, true), (2, true)] {
-        let world = World::new(1);
-        let cluster = sums(&world, 3, 10 * SECOND);
-        let outcome = world.block_on(async {
+        with_world(1, async |world| {
+            let cluster = sums(world, 3, 10 * SECOND);
             for node in 0..3 {
                 start(&cluster, node).await.emit(Add(1)).include_self().await.unwrap();
             }
             world.sleep(SECOND).await;
-            cluster.node(2).expect("the node is running").stop().await.unwrap();
+            cluster.handle(2).stop().await.unwrap();
             if is_unknown {
                 restart(&cluster, 0).await;
             }
-            cluster.node(0).expect("the node is running").emit(Add(10)).include_self().await.unwrap();
+            cluster.handle(0).emit(Add(10)).include_self().await.unwrap();
             for _ in 0..restarts {
                 for node in 0..2 {
                     restart(&cluster, node).await;
@@ -149,7 +142,6 @@ fn long_absent_node_gets_the_new_state_from_idle_peers() {
             assert_eq!(all(&cluster, 3).await, [13, 13, 13], "{restarts} restarts, {is_unknown}");
             assert_eq!(seen(&cluster, 2).await, (13, 0));
         });
-        outcome.unwrap();
     }
 }
 
@@ -157,12 +149,11 @@ fn long_absent_node_gets_the_new_state_from_idle_peers() {
 /// emitter's events from them.
 #[test]
 fn partitioned_node_gets_the_state_from_a_member_that_joined_later() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 4, |_| {
-        let sum = Sum { total: 0, missed: 0, is_event_sourced: false };
-        devts::join("n1:4000,n2:4000", sum).data("sum")
-    });
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 4, |_| {
+            let sum = Sum { total: 0, missed: 0, is_event_sourced: false };
+            devts::join("n1:4000,n2:4000", sum).data("sum")
+        });
         for node in 0..3 {
             start(&cluster, node).await.emit(Add(1)).include_self().await.unwrap();
         }
@@ -170,26 +161,24 @@ fn partitioned_node_gets_the_state_from_a_member_that_joined_later() {
         let others = [0, 1, 3].map(MachineId);
         cluster.apply(&Fault::partition(MachineId(2), others)).unwrap();
         world.sleep(10 * SECOND).await;
-        cluster.node(0).expect("the node is running").emit(Add(10)).include_self().await.unwrap();
+        cluster.handle(0).emit(Add(10)).include_self().await.unwrap();
         world.sleep(SECOND).await;
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
         world.sleep(20 * SECOND).await;
         start(&cluster, 3).await;
-        cluster.node(1).expect("the node is running").stop().await.unwrap();
+        cluster.handle(1).stop().await.unwrap();
         world.sleep(20 * SECOND).await;
         cluster.apply(&Fault::Heal).unwrap();
         world.sleep(120 * SECOND).await;
         assert_eq!([seen(&cluster, 2).await, seen(&cluster, 3).await], [(13, 0), (13, 0)]);
     });
-    outcome.unwrap();
 }
 
 /// A new node gets its state by state transfer, and later acts as the donor for a node that was away.
 #[test]
 fn new_node_can_be_the_donor_for_a_long_absent_node() {
-    let world = World::new(1);
-    let cluster = sums(&world, 3, 10 * SECOND);
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = sums(world, 3, 10 * SECOND);
         for node in 0..2 {
             start(&cluster, node).await.emit(Add(1)).include_self().await.unwrap();
         }
@@ -198,16 +187,15 @@ fn new_node_can_be_the_donor_for_a_long_absent_node() {
         restart(&cluster, 0).await;
         world.sleep(120 * SECOND).await;
         start(&cluster, 2).await;
-        cluster.node(0).expect("the node is running").stop().await.unwrap();
+        cluster.handle(0).stop().await.unwrap();
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
-        cluster.node(2).expect("the node is running").emit(Add(10)).include_self().await.unwrap();
+        cluster.handle(2).emit(Add(10)).include_self().await.unwrap();
         start(&cluster, 1).await;
         world.sleep(60 * SECOND).await;
         start(&cluster, 0).await;
         world.sleep(60 * SECOND).await;
         assert_eq!(all(&cluster, 3).await, [12, 12, 12]);
     });
-    outcome.unwrap();
 }
 
 /// Counts how many incarnations of `node` the latest checkpoint mentions.
@@ -225,9 +213,8 @@ fn incarnations_on_disk(cluster: &SimCluster<Sum>, node: &NodeHandle<Sum>) -> us
 
 #[test]
 fn daily_restarts_do_not_accumulate_incarnations_in_the_checkpoint() {
-    let world = World::new(1);
-    let cluster = sums(&world, 1, 60 * SECOND);
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = sums(world, 1, 60 * SECOND);
         let mut node = start(&cluster, 0).await;
         let mut incarnations = Vec::new();
         for _ in 0..12 {
@@ -239,22 +226,20 @@ fn daily_restarts_do_not_accumulate_incarnations_in_the_checkpoint() {
         assert!(incarnations[11] <= incarnations[5], "{incarnations:?}");
         assert_eq!(all(&cluster, 1).await, [12]);
     });
-    outcome.unwrap();
 }
 
 /// A founder that never met the absent node, and has restarted since, has a newer state. There is no `merge`
 /// hook.
 #[test]
 fn old_state_does_not_overwrite_a_newer_one() {
-    let world = World::new(1);
-    let config = with_day(10 * SECOND);
-    let cluster = SimCluster::new(&world, 2, move |_| {
-        let sum = Sum { total: 0, missed: 0, is_event_sourced: false };
-        devts::join("n1:4000,n2:4000", sum).config(config.clone()).data("sum")
-    });
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let config = with_day(10 * SECOND);
+        let cluster = SimCluster::new(world, 2, move |_| {
+            let sum = Sum { total: 0, missed: 0, is_event_sourced: false };
+            devts::join("n1:4000,n2:4000", sum).config(config.clone()).data("sum")
+        });
         start(&cluster, 0).await.emit(Add(1)).include_self().await.unwrap();
-        cluster.node(0).expect("the node is running").stop().await.unwrap();
+        cluster.handle(0).stop().await.unwrap();
         start(&cluster, 1).await.emit(Add(20)).include_self().await.unwrap();
         restart(&cluster, 1).await;
         world.sleep(120 * SECOND).await;
@@ -262,19 +247,15 @@ fn old_state_does_not_overwrite_a_newer_one() {
         world.sleep(60 * SECOND).await;
         assert_eq!(seen(&cluster, 1).await, (21, 0), "n2 also gets the event from n1");
     });
-    outcome.unwrap();
 }
 
 /// The previous incarnation is forgotten, but its event exists only in the log and must still be replayed.
 #[test]
 fn events_of_a_forgotten_incarnation_are_replayed() {
-    let world = World::new(1);
-    let cluster = nodes(&world, 1, 10 * SECOND, true);
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = nodes(world, 1, 10 * SECOND, true);
         for start in 0..3 {
-            cluster.start(0).unwrap();
-            world.sleep(5 * SECOND).await;
-            let node = cluster.node(0).expect("the node has started");
+            let node = cluster.joined_after(0, 5 * SECOND).await;
             if start == 0 {
                 node.emit(Add(1)).include_self().await.unwrap();
             }
@@ -283,7 +264,6 @@ fn events_of_a_forgotten_incarnation_are_replayed() {
             cluster.apply(&Fault::kill(MachineId(0))).unwrap();
         }
     });
-    outcome.unwrap();
 }
 
 /// Partitions two nodes until the first has forgotten the second, heals the partition, and lets the second
@@ -305,9 +285,8 @@ async fn forget_and_rejoin(cluster: &SimCluster<Sum>) -> NodeHandle<Sum> {
 
 #[test]
 fn events_of_a_forgotten_and_returned_origin_are_replayed() {
-    let world = World::new(1);
-    let cluster = nodes(&world, 2, 10 * SECOND, true);
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = nodes(world, 2, 10 * SECOND, true);
         let other = forget_and_rejoin(&cluster).await;
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
         start(&cluster, 0).await;
@@ -316,16 +295,14 @@ fn events_of_a_forgotten_and_returned_origin_are_replayed() {
         world.sleep(SECOND).await;
         assert_eq!(all(&cluster, 2).await, [111, 111]);
     });
-    outcome.unwrap();
 }
 
 /// The node restarted after it forgot the emitter, so only its disk records which of the emitter's events it
 /// has.
 #[test]
 fn delivery_checker_accepts_an_origin_that_returns_after_being_forgotten() {
-    let world = World::new(1);
-    let cluster = sums(&world, 2, 10 * SECOND);
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = sums(world, 2, 10 * SECOND);
         start(&cluster, 0).await;
         let other = start(&cluster, 1).await;
         other.emit(Add(1)).include_self().await.unwrap();
@@ -339,27 +316,24 @@ fn delivery_checker_accepts_an_origin_that_returns_after_being_forgotten() {
         world.sleep(SECOND).await;
         assert_eq!((all(&cluster, 2).await, cluster.broken()), (vec![11, 11], None));
     });
-    outcome.unwrap();
 }
 
 /// The join takes so long that the joiner forgets its peer again. The peer keeps emitting while the joiner
 /// waits for the snapshot.
 #[test]
 fn events_of_an_origin_that_returns_during_a_long_join_are_handled() {
-    let world = World::new(1);
-    let config = with_day(10 * SECOND);
-    let cluster = SimCluster::new(&world, 2, move |place| {
-        let sum = Sum { total: 0, missed: 0, is_event_sourced: true };
-        let sum = devts::join(place.seeds(), sum).config(config.clone()).data("sum");
-        if place.start() > 1 { sum.must_join().timeout(600 * SECOND) } else { sum }
-    });
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let config = with_day(10 * SECOND);
+        let cluster = SimCluster::new(world, 2, move |place| {
+            let sum = Sum { total: 0, missed: 0, is_event_sourced: true };
+            let sum = devts::join(place.seeds(), sum).config(config.clone()).data("sum");
+            if place.start() > 1 { sum.must_join().timeout(600 * SECOND) } else { sum }
+        });
         let other = forget_and_rejoin(&cluster).await;
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
         cluster.apply(&Fault::partition(MachineId(0), MachineId(1))).unwrap();
         other.emit(Add(100)).include_self().await.unwrap();
-        cluster.start(0).unwrap();
-        world.sleep(30 * SECOND).await;
+        cluster.start_and_wait(0, 30 * SECOND).await;
         cluster.heal();
         cluster.apply(&Fault::slow(MachineId(0), MachineId(1), SECOND / 5)).unwrap();
         for _ in 0..1000 {
@@ -369,29 +343,26 @@ fn events_of_an_origin_that_returns_during_a_long_join_are_handled() {
         world.sleep(5 * SECOND).await;
         assert_eq!(all(&cluster, 2).await, [1111, 1111]);
     });
-    outcome.unwrap();
 }
 
 /// The node joins through a worker, so no member has a state of its kind, and it waits for the other expected
 /// node.
 #[test]
 fn events_of_an_origin_that_returns_during_the_initial_state_exchange_are_handled() {
-    let world = World::new(1);
-    let config = with_day(10 * SECOND);
-    let cluster = SimCluster::new(&world, 2, move |place| {
-        let sum = Sum { total: 0, missed: 0, is_event_sourced: true };
-        let seeds = if place.start() > 1 { vec!["worker:4000".to_owned()] } else { place.seeds() };
-        let sum = devts::join(seeds, sum).config(config.clone()).data("sum");
-        if place.start() > 1 { sum.expect(2).must_join().timeout(600 * SECOND) } else { sum }
-    });
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let config = with_day(10 * SECOND);
+        let cluster = SimCluster::new(world, 2, move |place| {
+            let sum = Sum { total: 0, missed: 0, is_event_sourced: true };
+            let seeds = if place.start() > 1 { vec!["worker:4000".to_owned()] } else { place.seeds() };
+            let sum = devts::join(seeds, sum).config(config.clone()).data("sum");
+            if place.start() > 1 { sum.expect(2).must_join().timeout(600 * SECOND) } else { sum }
+        });
         let other = forget_and_rejoin(&cluster).await;
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
         cluster.apply(&Fault::partition(MachineId(0), MachineId(1))).unwrap();
         other.emit(Add(100)).include_self().await.unwrap();
-        cluster.start(0).unwrap();
-        world.sleep(60 * SECOND).await;
-        let _worker = worker(&world).await;
+        cluster.start_and_wait(0, 60 * SECOND).await;
+        let _worker = worker(world).await;
         world.sleep(2 * SECOND).await;
         cluster.heal();
         for _ in 0..1000 {
@@ -401,19 +372,17 @@ fn events_of_an_origin_that_returns_during_the_initial_state_exchange_are_handle
         world.sleep(5 * SECOND).await;
         assert_eq!(all(&cluster, 2).await, [1111, 1111]);
     });
-    outcome.unwrap();
 }
 
 /// A node forgets an origin and then restores a snapshot that contains newer events from that origin.
 #[test]
 fn snapshot_can_contain_events_of_a_forgotten_origin() {
-    let world = World::new(1);
-    let cluster = nodes(&world, 3, 10 * SECOND, true);
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = nodes(world, 3, 10 * SECOND, true);
         for node in 0..3 {
             start(&cluster, node).await;
         }
-        let emitter = cluster.node(2).expect("the node is running");
+        let emitter = cluster.handle(2);
         let emit = async |count| {
             for _ in 0..count {
                 emitter.emit(Add(1)).include_self().await.unwrap();
@@ -434,5 +403,4 @@ fn snapshot_can_contain_events_of_a_forgotten_origin() {
         world.sleep(60 * SECOND).await;
         assert_eq!(seen(&cluster, 0).await, (28, 0));
     });
-    outcome.unwrap();
 }

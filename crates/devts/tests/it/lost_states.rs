@@ -1,115 +1,91 @@
 //! Tests nodes that join while no reachable member has a state of their kind, although a stopped or
 //! partitioned node does. Runs in virtual time.
 
-use crate::common::bookkeeping::{Booked, Ledger, SEEDS, book, lines, stop};
+use crate::common::bookkeeping::{Booked, Ledger, SEEDS, assert_lines, book, lines, stop};
 use crate::common::with_day;
 use crate::common::workers::{later_worker, worker, worker_with};
 use devts::handlers::Gap;
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Context, Node};
+use devts_fixtures::{Operate, SECOND, with_world};
 use std::collections::BTreeSet;
 use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
 fn empty_node_does_not_overwrite_the_state_of_stopped_nodes() {
     for expected in [0, 3] {
-        let world = World::new(1);
-        let cluster = SimCluster::new(&world, 3, move |_| {
-            devts::join("worker:4000", Ledger::default()).expect(expected).data("ledger")
-        });
-        let outcome = world.block_on(async {
-            let _worker = worker(&world).await;
-            (0..2).for_each(|node| cluster.start(node).unwrap());
-            world.sleep(20 * SECOND).await;
+        with_world(1, async |world| {
+            let cluster = SimCluster::new(world, 3, move |_| {
+                devts::join("worker:4000", Ledger::default()).expect(expected).data("ledger")
+            });
+            let _worker = worker(world).await;
+            cluster.start_together(0..2, 20 * SECOND).await;
             book(&cluster, 0, 0..10).await;
             world.sleep(SECOND).await;
             stop(&cluster, 0).await;
             stop(&cluster, 1).await;
-            cluster.start(2).unwrap();
-            world.sleep(20 * SECOND).await;
+            cluster.start_and_wait(2, 20 * SECOND).await;
             book(&cluster, 2, 10..11).await;
-            for node in 0..2 {
-                cluster.start(node).unwrap();
-                world.sleep(20 * SECOND).await;
-            }
+            cluster.start_in_turn(0..2, 20 * SECOND).await;
             for node in 0..3 {
                 assert_eq!(lines(&cluster, node).await, (0..11).collect(), "n{}, {expected}", node + 1);
             }
         });
-        outcome.unwrap();
     }
 }
 
 /// A worker that joined after the ledger node left knows that its events exist, but does not know the node.
 #[test]
 fn empty_node_does_not_overwrite_the_state_of_a_node_unknown_to_the_members() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 2, move |_| {
-        devts::join("worker:4000,later:4000", Ledger::default()).data("ledger")
-    });
-    let outcome = world.block_on(async {
-        let worker = worker(&world).await;
-        cluster.start(0).unwrap();
-        world.sleep(10 * SECOND).await;
+    with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 2, move |_| {
+            devts::join("worker:4000,later:4000", Ledger::default()).data("ledger")
+        });
+        let worker = worker(world).await;
+        cluster.start_and_wait(0, 10 * SECOND).await;
         book(&cluster, 0, 0..10).await;
         world.sleep(SECOND).await;
         stop(&cluster, 0).await;
-        let _later = later_worker(&world, &worker).await;
+        let _later = later_worker(world, &worker).await;
         worker.stop().await.unwrap();
-        cluster.start(1).unwrap();
-        world.sleep(10 * SECOND).await;
+        cluster.start_and_wait(1, 10 * SECOND).await;
         book(&cluster, 1, 10..11).await;
-        cluster.start(0).unwrap();
-        world.sleep(20 * SECOND).await;
-        for node in 0..2 {
-            assert_eq!(lines(&cluster, node).await, (0..11).collect(), "n{}", node + 1);
-        }
+        cluster.start_and_wait(0, 20 * SECOND).await;
+        assert_lines(&cluster, 0..2, 0..11).await;
     });
-    outcome.unwrap();
 }
 
 /// The members have forgotten the node, but still know that it emitted events.
 #[test]
 fn empty_node_does_not_overwrite_the_state_of_a_long_stopped_node() {
-    let world = World::new(1);
-    let config = with_day(20 * SECOND);
-    let worker_config = config.clone();
-    let cluster = SimCluster::new(&world, 2, move |_| {
-        devts::join("worker:4000", Ledger::default()).config(config.clone()).data("ledger")
-    });
-    let outcome = world.block_on(async {
-        let _worker = worker_with(&world, worker_config).await;
-        cluster.start(0).unwrap();
-        world.sleep(10 * SECOND).await;
+    with_world(1, async |world| {
+        let config = with_day(20 * SECOND);
+        let worker_config = config.clone();
+        let cluster = SimCluster::new(world, 2, move |_| {
+            devts::join("worker:4000", Ledger::default()).config(config.clone()).data("ledger")
+        });
+        let _worker = worker_with(world, worker_config).await;
+        cluster.start_and_wait(0, 10 * SECOND).await;
         book(&cluster, 0, 0..10).await;
         world.sleep(SECOND).await;
         stop(&cluster, 0).await;
         world.sleep(25 * SECOND).await;
-        cluster.start(1).unwrap();
-        world.sleep(5 * SECOND).await;
+        cluster.start_and_wait(1, 5 * SECOND).await;
         book(&cluster, 1, 10..11).await;
-        cluster.start(0).unwrap();
-        world.sleep(20 * SECOND).await;
-        for node in 0..2 {
-            assert_eq!(lines(&cluster, node).await, (0..11).collect(), "n{}", node + 1);
-        }
+        cluster.start_and_wait(0, 20 * SECOND).await;
+        assert_lines(&cluster, 0..2, 0..11).await;
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn founder_with_an_empty_disk_starts_with_the_state_of_its_peers() {
     for seed in crate::common::seeds() {
-        let world = World::new(seed);
-        let cluster = SimCluster::new(&world, 3, |place| {
-            let disk = if (place.node(), place.start()) == (0, 2) { "new" } else { "ledger" };
-            devts::join(SEEDS, Ledger::default()).expect(3).data(disk)
-        });
-        let outcome = world.block_on(async {
-            (0..3).for_each(|node| cluster.start(node).unwrap());
-            world.sleep(10 * SECOND).await;
+        with_world(seed, async |world| {
+            let cluster = SimCluster::new(world, 3, |place| {
+                let disk = if (place.node(), place.start()) == (0, 2) { "new" } else { "ledger" };
+                devts::join(SEEDS, Ledger::default()).expect(3).data(disk)
+            });
+            cluster.start_together(0..3, 10 * SECOND).await;
             book(&cluster, 1, 0..10).await;
             world.sleep(SECOND).await;
             (0..3).for_each(|node| cluster.apply(&Fault::power_off(MachineId(node))).unwrap());
@@ -123,7 +99,6 @@ fn founder_with_an_empty_disk_starts_with_the_state_of_its_peers() {
                 }
             }
         });
-        outcome.unwrap();
     }
 }
 
@@ -163,19 +138,15 @@ impl Node for Notes {
 
 /// Returns a node's number of lines and its gaps.
 async fn seen(cluster: &SimCluster<Notes>, node: usize) -> (usize, Vec<(u64, u64, u64)>) {
-    let node = cluster.node(node).expect("the node has joined");
-    node.with(|notes, _| (notes.lines.len(), notes.gaps.clone())).await.unwrap()
+    cluster.handle(node).with(|notes, _| (notes.lines.len(), notes.gaps.clone())).await.unwrap()
 }
 
 #[test]
 fn node_that_joins_while_its_donors_are_partitioned_reports_earlier_events_as_a_gap() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 2, |_| devts::join("worker:4000", Notes::default()));
-    let outcome = world.block_on(async {
-        let worker = worker(&world).await;
-        cluster.start(0).unwrap();
-        world.sleep(10 * SECOND).await;
-        let first = cluster.node(0).expect("the node has joined");
+    with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 2, |_| devts::join("worker:4000", Notes::default()));
+        let worker = worker(world).await;
+        let first = cluster.joined_after(0, 10 * SECOND).await;
         assert_eq!(seen(&cluster, 0).await, (0, vec![]), "no state has existed before");
         for line in 0..10 {
             first.emit(Booked(line)).include_self().await.unwrap();
@@ -184,8 +155,7 @@ fn node_that_joins_while_its_donors_are_partitioned_reports_earlier_events_as_a_
         let cut = Fault::partition(MachineId(0), [MachineId(1), MachineId(2)]);
         cluster.apply(&cut).unwrap();
         world.sleep(10 * SECOND).await;
-        cluster.start(1).unwrap();
-        world.sleep(10 * SECOND).await;
+        cluster.start_and_wait(1, 10 * SECOND).await;
         assert_eq!(seen(&cluster, 1).await, (0, vec![(first.id().get(), 1, 10)]));
         cluster.apply(&Fault::Heal).unwrap();
         world.sleep(90 * SECOND).await;
@@ -195,20 +165,16 @@ fn node_that_joins_while_its_donors_are_partitioned_reports_earlier_events_as_a_
         assert_eq!(seen(&cluster, 0).await, (12, vec![]));
         assert_eq!(seen(&cluster, 1).await, (12, vec![(first.id().get(), 1, 10)]), "the gap has closed");
     });
-    outcome.unwrap();
 }
 
 /// The second node founds its cluster without knowing that the first node exists.
 #[test]
 fn empty_founder_gets_the_state_from_a_returning_node() {
     for stops in [true, false] {
-        let world = World::new(1);
-        let cluster =
-            SimCluster::new(&world, 2, |_| devts::join(&SEEDS[..2], Notes::default()).data("notes"));
-        let outcome = world.block_on(async {
-            cluster.start(0).unwrap();
-            world.sleep(10 * SECOND).await;
-            let first = cluster.node(0).expect("the node has joined");
+        with_world(1, async |world| {
+            let cluster =
+                SimCluster::new(world, 2, |_| devts::join(&SEEDS[..2], Notes::default()).data("notes"));
+            let first = cluster.joined_after(0, 10 * SECOND).await;
             for line in 0..10 {
                 first.emit(Booked(line)).include_self().await.unwrap();
             }
@@ -216,13 +182,10 @@ fn empty_founder_gets_the_state_from_a_returning_node() {
                 true => first.stop().await.unwrap(),
                 false => cluster.apply(&Fault::kill(MachineId(0))).unwrap(),
             }
-            cluster.start(1).unwrap();
-            world.sleep(10 * SECOND).await;
-            cluster.start(0).unwrap();
-            world.sleep(10 * SECOND).await;
+            cluster.start_and_wait(1, 10 * SECOND).await;
+            cluster.start_and_wait(0, 10 * SECOND).await;
             assert_eq!([seen(&cluster, 0).await, seen(&cluster, 1).await], [(10, vec![]), (10, vec![])]);
         });
-        outcome.unwrap();
     }
 }
 
@@ -230,15 +193,11 @@ fn empty_founder_gets_the_state_from_a_returning_node() {
 #[test]
 fn outdated_founder_gets_the_newer_state_from_a_returning_node() {
     for seed in crate::common::seeds() {
-        let world = World::new(seed);
-        let cluster =
-            SimCluster::new(&world, 2, |_| devts::join(&SEEDS[..2], Notes::default()).data("notes"));
-        let outcome = world.block_on(async {
-            let node = |node| cluster.node(node).expect("the node has joined");
-            for other in 0..2 {
-                cluster.start(other).unwrap();
-                world.sleep(5 * SECOND).await;
-            }
+        with_world(seed, async |world| {
+            let cluster =
+                SimCluster::new(world, 2, |_| devts::join(&SEEDS[..2], Notes::default()).data("notes"));
+            let node = |node| cluster.handle(node);
+            cluster.start_in_turn(0..2, 5 * SECOND).await;
             for line in 0..20 {
                 if line == 10 {
                     world.sleep(SECOND).await;
@@ -248,12 +207,10 @@ fn outdated_founder_gets_the_newer_state_from_a_returning_node() {
             }
             node(0).stop().await.unwrap();
             for other in [1, 0] {
-                cluster.start(other).unwrap();
-                world.sleep(10 * SECOND).await;
+                cluster.start_and_wait(other, 10 * SECOND).await;
             }
             assert_eq!([seen(&cluster, 0).await, seen(&cluster, 1).await], [(20, vec![]), (20, vec![])]);
         });
-        outcome.unwrap();
     }
 }
 
@@ -266,19 +223,17 @@ async fn returns_without_donor(
     other: Option<usize>,
 ) -> (usize, u64) {
     let worker = worker(world).await;
-    cluster.start(0).unwrap();
-    world.sleep(20 * SECOND).await;
+    cluster.start_and_wait(0, 20 * SECOND).await;
     for line in 0..50 {
         worker.emit(Booked(line)).await.unwrap();
     }
     world.sleep(SECOND).await;
-    cluster.node(0).expect("the node has joined").stop().await.unwrap();
+    cluster.handle(0).stop().await.unwrap();
     for line in 50..100 {
         worker.emit(Booked(line)).await.unwrap();
     }
     for node in other.into_iter().chain([0]) {
-        cluster.start(node).unwrap();
-        world.sleep(SECOND).await;
+        cluster.start_and_wait(node, SECOND).await;
     }
     for line in 100..160 {
         worker.emit(Booked(line)).await.unwrap();
@@ -311,25 +266,22 @@ fn missed_events_arrive_while_waiting_for_expected_nodes() {
 
 #[test]
 fn the_first_node_of_its_kind_has_all_later_events_after_a_crash() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 1, |_| devts::join("worker:4000", Notes::default()).data("notes"));
-    let outcome = world.block_on(async {
-        let worker = worker(&world).await;
+    with_world(1, async |world| {
+        let cluster =
+            SimCluster::new(world, 1, |_| devts::join("worker:4000", Notes::default()).data("notes"));
+        let worker = worker(world).await;
         for line in 0..20 {
             if line == 10 {
-                cluster.start(0).unwrap();
-                world.sleep(10 * SECOND).await;
+                cluster.start_and_wait(0, 10 * SECOND).await;
             }
             worker.emit(Booked(line)).await.unwrap();
         }
         world.sleep(SECOND).await;
         assert_eq!(seen(&cluster, 0).await, (10, vec![]));
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
-        cluster.start(0).unwrap();
-        world.sleep(10 * SECOND).await;
+        cluster.start_and_wait(0, 10 * SECOND).await;
         assert_eq!(seen(&cluster, 0).await, (10, vec![]));
     });
-    outcome.unwrap();
 }
 
 /// The only node of its kind restarts after a crash or a graceful stop. Some of the missed events come from a
@@ -337,56 +289,49 @@ fn the_first_node_of_its_kind_has_all_later_events_after_a_crash() {
 #[test]
 fn restarted_node_gets_missed_events_from_the_histories_of_peers() {
     for stops in [false, true] {
-        let world = World::new(1);
-        let cluster =
-            SimCluster::new(&world, 1, |_| devts::join("worker:4000", Notes::default()).data("notes"));
-        let outcome = world.block_on(async {
-            let worker = worker(&world).await;
-            cluster.start(0).unwrap();
-            world.sleep(10 * SECOND).await;
+        with_world(1, async |world| {
+            let cluster =
+                SimCluster::new(world, 1, |_| devts::join("worker:4000", Notes::default()).data("notes"));
+            let worker = worker(world).await;
+            cluster.start_and_wait(0, 10 * SECOND).await;
             for line in 0..20 {
                 if line == 10 {
                     world.sleep(SECOND).await;
                     match stops {
-                        true => cluster.node(0).expect("the node has joined").stop().await.unwrap(),
+                        true => cluster.handle(0).stop().await.unwrap(),
                         false => cluster.apply(&Fault::kill(MachineId(0))).unwrap(),
                     }
                 }
                 worker.emit(Booked(line)).await.unwrap();
             }
-            let later = later_worker(&world, &worker).await;
+            let later = later_worker(world, &worker).await;
             later.emit(Booked(20)).await.unwrap();
             later.stop().await.unwrap();
-            cluster.start(0).unwrap();
-            world.sleep(10 * SECOND).await;
+            cluster.start_and_wait(0, 10 * SECOND).await;
             assert_eq!(seen(&cluster, 0).await, (21, vec![]), "stops: {stops}");
         });
-        outcome.unwrap();
     }
 }
 
 /// The only remaining worker joined after the missed event, so it cannot resend it.
 #[test]
 fn restarted_node_reports_events_that_no_peer_can_resend() {
-    let world = World::new(1);
-    let cluster =
-        SimCluster::new(&world, 1, |_| devts::join("worker:4000,later:4000", Notes::default()).data("notes"));
-    let outcome = world.block_on(async {
-        let worker = worker(&world).await;
-        cluster.start(0).unwrap();
-        world.sleep(10 * SECOND).await;
+    with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 1, |_| {
+            devts::join("worker:4000,later:4000", Notes::default()).data("notes")
+        });
+        let worker = worker(world).await;
+        cluster.start_and_wait(0, 10 * SECOND).await;
         worker.emit(Booked(0)).await.unwrap();
         world.sleep(SECOND).await;
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
         worker.emit(Booked(1)).await.unwrap();
-        let later = later_worker(&world, &worker).await;
+        let later = later_worker(world, &worker).await;
         worker.stop().await.unwrap();
         later.emit(Booked(2)).await.unwrap();
-        cluster.start(0).unwrap();
-        world.sleep(30 * SECOND).await;
+        cluster.start_and_wait(0, 30 * SECOND).await;
         assert_eq!(seen(&cluster, 0).await, (2, vec![(worker.id().get(), 2, 2)]));
     });
-    outcome.unwrap();
 }
 
 /// Another version of the same kind of node, with an incompatible state type.
@@ -405,32 +350,28 @@ impl Node for OtherNotes {
 /// The node's persisted state is complete except for one event, which no member has either.
 #[test]
 fn node_with_an_old_gap_restarts_next_to_an_incompatible_donor() {
-    let world = World::new(1);
-    let cluster =
-        SimCluster::new(&world, 1, |_| devts::join("worker:4000,later:4000", Notes::default()).data("notes"));
-    let outcome = world.block_on(async {
-        let worker = worker(&world).await;
-        cluster.start(0).unwrap();
-        world.sleep(10 * SECOND).await;
+    with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 1, |_| {
+            devts::join("worker:4000,later:4000", Notes::default()).data("notes")
+        });
+        let worker = worker(world).await;
+        cluster.start_and_wait(0, 10 * SECOND).await;
         worker.emit(Booked(0)).await.unwrap();
         world.sleep(SECOND).await;
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
         worker.emit(Booked(1)).await.unwrap();
-        let later = later_worker(&world, &worker).await;
+        let later = later_worker(world, &worker).await;
         worker.stop().await.unwrap();
-        cluster.start(0).unwrap();
-        world.sleep(30 * SECOND).await;
+        cluster.start_and_wait(0, 30 * SECOND).await;
         let gaps = vec![(worker.id().get(), 2, 2)];
         assert_eq!(seen(&cluster, 0).await, (1, gaps.clone()));
-        cluster.node(0).expect("the node has joined").stop().await.unwrap();
+        cluster.handle(0).stop().await.unwrap();
         let machine = world.machine("other");
         let address = format!("{}:4000", machine.ip());
         let other = devts::join(later.address(), OtherNotes).must_join().runtime(machine).bind(address);
         let _other = other.await.unwrap();
         world.sleep(SECOND).await;
-        cluster.start(0).unwrap();
-        world.sleep(30 * SECOND).await;
+        cluster.start_and_wait(0, 30 * SECOND).await;
         assert_eq!(seen(&cluster, 0).await, (1, gaps));
     });
-    outcome.unwrap();
 }

@@ -5,8 +5,6 @@
 #[macro_use]
 #[path = "../common/mod.rs"]
 mod common;
-#[path = "../../../devts-proto/tests/common/local_node/mod.rs"]
-mod local_node;
 
 mod admission;
 mod advertised_names;

@@ -5,6 +5,7 @@ use crate::common::{ArcRuntime, Ledger, Note, ledger};
 use devts::errors::JoinError;
 use devts::sim::{Fault, MachineId, SimCluster};
 use devts::{NodeId, Process};
+use devts_fixtures::with_world;
 use devts_sim::World;
 use futures_util::future::{join_all, join3};
 use metrics::{
@@ -249,9 +250,8 @@ fn replayed_events_do_not_increment_custom_counters() {
         }
     }
 
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 1, |place| devts::join(place.seeds(), Shop(0)).data("shop"));
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 1, |place| devts::join(place.seeds(), Shop(0)).data("shop"));
         for orders in [1, 2] {
             cluster.form(PUBLISHED).await.unwrap();
             let node = cluster.node(0).unwrap();
@@ -264,7 +264,6 @@ fn replayed_events_do_not_increment_custom_counters() {
             cluster.start(0).unwrap();
         }
     });
-    outcome.unwrap();
 }
 
 #[test]

@@ -3,10 +3,9 @@
 use devts::handlers::{Answer, Events, Handler};
 use devts::sim::{Machine, World};
 use devts::{Context, Event, Node, NodeHandle, Result};
+use devts_fixtures::{SECOND, try_with_world};
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
 const LARGE: usize = 300_000;
 
 #[derive(Serialize, Deserialize, Event)]
@@ -81,8 +80,7 @@ struct Scene {
 
 impl Scene {
     fn run(padding: usize, test: impl AsyncFnOnce(&Scene) -> Result) {
-        let world = World::new(1);
-        let result = world.block_on(async {
+        try_with_world(1, async |world| {
             let state = State { value: 1, padding: "x".repeat(padding) };
             let first = devts::join((), Register { state, ..Register::default() })
                 .runtime(world.machine("a"))
@@ -91,7 +89,6 @@ impl Scene {
                 devts::join(first.address(), Register::default()).runtime(world.machine("b")).await?;
             test(&Scene { world: world.clone(), peers: [first, second], machine: world.machine("c") }).await
         });
-        result.unwrap().unwrap();
     }
 
     async fn start<const VERSION: u8>(&self) -> Result<NodeHandle<Register<VERSION>>> {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 on_every_runtime!(run_until_stops_nodes_in_the_given_order, run_until_stops_all_nodes_when_one_fails,);
 
 /// A node that records its name when it stops.
-struct Part(&'static str, Arc<Mutex<Vec<&'static str>>>);
+pub(crate) struct Part(pub(crate) &'static str, pub(crate) Stopped);
 
 #[devts::node("part")]
 impl Node for Part {

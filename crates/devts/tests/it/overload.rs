@@ -1,17 +1,17 @@
 //! Tests that a node which gets more requests than it can serve refuses only the excess, and only to the
 //! senders that cause it. Runs in virtual time.
 
-use crate::common::load::{Outcome, offer};
 use devts::errors::RequestError;
 use devts::sim::World;
 use devts::{Context, Event, Node, NodeHandle, NodeId};
+use devts_fixtures::load::{Outcome, offer};
+use devts_fixtures::{SECOND, with_world};
 use futures_util::future::{Either, join_all, select};
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use std::pin::pin;
 use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
 const CAPACITY: u32 = 50;
 
 /// Keeps the node busy for this long.
@@ -65,8 +65,7 @@ impl Node for Worker {
 }
 
 fn with_workers(test: impl AsyncFnOnce(&World, &[NodeHandle<Worker>])) {
-    let world = World::new(1);
-    let scenario = async {
+    with_world(1, async |world| {
         let mut nodes = Vec::new();
         for name in ["n0", "n1", "n2"] {
             nodes.push(
@@ -78,9 +77,8 @@ fn with_workers(test: impl AsyncFnOnce(&World, &[NodeHandle<Worker>])) {
             );
         }
         world.sleep(SECOND).await;
-        test(&world, &nodes).await;
-    };
-    world.block_on(scenario).unwrap();
+        test(world, &nodes).await;
+    });
 }
 
 fn outcome(result: Result<(), RequestError>) -> Outcome {
@@ -228,8 +226,7 @@ fn burst_of_a_quiet_sender_waits_for_its_turn_during_an_overload() {
 
 #[test]
 fn many_rare_callers_are_an_overload_too() {
-    let world = World::new(1);
-    let scenario = async {
+    with_world(1, async |world| {
         let mut nodes = Vec::new();
         for number in 0..20 {
             let machine = world.machine(&format!("n{number}"));
@@ -240,10 +237,9 @@ fn many_rare_callers_are_an_overload_too() {
         let request = async |number: usize| {
             outcome(nodes[number % nodes.len()].request(nodes[0].id(), Work(2 * SECOND / 5)).await)
         };
-        let served = offer(&world, &[(5, 100)], request).await.served_in(0..100);
+        let served = offer(world, &[(5, 100)], request).await.served_in(0..100);
         assert!(served >= 225, "{served}");
-    };
-    world.block_on(scenario).unwrap();
+    });
 }
 
 #[test]

@@ -3,12 +3,11 @@
 
 use devts::sim::{Machine, World};
 use devts::{Builder, Context, Event, Node, NodeHandle, NodeId, Result};
+use devts_fixtures::{SECOND, with_world};
 use futures_util::future::join;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize, Event)]
 #[event("service.tick")]
@@ -58,9 +57,8 @@ fn shares(picks: impl IntoIterator<Item = NodeId>) -> Vec<usize> {
 
 #[test]
 fn interleaved_picks_each_rotate_through_their_own_members() {
-    let world = World::new(1);
-    let outcome = world.block_on(async {
-        let nodes = services(&world, 4).await;
+    with_world(1, async |world| {
+        let nodes = services(world, 4).await;
         let ids: Vec<NodeId> = nodes.iter().map(|node| node.id()).collect();
         let pick = |among: &[NodeId]| nodes[0].pick_node(|member| among.contains(&member.id)).unwrap().id;
         let elsewhere = || nodes[0].pick_node(|member| ids[..2].contains(&member.id)).unwrap().id;
@@ -70,16 +68,14 @@ fn interleaved_picks_each_rotate_through_their_own_members() {
         assert_eq!(shares, [vec![50; 2], vec![50; 2], vec![25; 4], vec![50; 2]]);
         assert_eq!(nodes[0].pick_node(|_| false), None);
     });
-    outcome.unwrap();
 }
 
 /// On its second start the node has a persisted state, so it is a ready donor before its `joined` hook has
 /// run.
 #[test]
 fn starting_or_stopping_members_are_picked_only_as_a_last_resort() {
-    let world = World::new(1);
-    let outcome = world.block_on(async {
-        let nodes = services(&world, 2).await;
+    with_world(1, async |world| {
+        let nodes = services(world, 2).await;
         let machine = world.machine("slow");
         let picked = || shares((0..6).map(|_| nodes[0].pick_node(|_| true).unwrap().id));
         let assert_skipped = async || {
@@ -96,5 +92,4 @@ fn starting_or_stopping_members_are_picked_only_as_a_last_resort() {
             join(slow.stop(), assert_skipped()).await.0.unwrap();
         }
     });
-    outcome.unwrap();
 }

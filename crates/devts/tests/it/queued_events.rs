@@ -3,14 +3,14 @@
 
 use devts::handlers::Gap;
 use devts::sim::{Fault, MachineId, World};
-use devts::{Bytes, Config, Context, Event, Node, NodeHandle};
+use devts::{Bytes, Context, Event, Node, NodeHandle};
+use devts_fixtures::nodes::Gateway;
+use devts_fixtures::{SECOND, with_history, with_world};
 use futures_util::future::join;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
 const RECEIVER: MachineId = MachineId(0);
 const DONOR: MachineId = MachineId(1);
 const EMITTERS: [MachineId; 2] = [MachineId(2), MachineId(3)];
@@ -52,22 +52,20 @@ impl Node for Lines {
     }
 }
 
-struct Emitter;
-
-#[devts::node("emitter")]
-impl Node for Emitter {}
-
 async fn start<N: Node>(world: &World, name: &str, node: N) -> NodeHandle<N> {
-    let mut config = Config::lan();
-    config.engine.history = 1 << 20;
-    devts::join("receiver:4000", node).config(config).runtime(world.machine(name)).bind(4000).await.unwrap()
+    devts::join("receiver:4000", node)
+        .config(with_history(1 << 20))
+        .runtime(world.machine(name))
+        .bind(4000)
+        .await
+        .unwrap()
 }
 
 /// Emits lines of `len` bytes while the machine `absent` is isolated.
 async fn emit_without(
     world: &World,
     absent: MachineId,
-    by: &NodeHandle<Emitter>,
+    by: &NodeHandle<Gateway>,
     lines: Range<u64>,
     len: usize,
 ) {
@@ -85,21 +83,20 @@ async fn emit_without(
 /// `lines` of `emitter`, which the receiver queues behind its own gap. Checks that both end up with all
 /// lines, and returns how many events the receiver has reported as missing.
 fn missed_by_receiver(emitter: usize, lines: Range<u64>, len: usize) -> u64 {
-    let world = World::new(1);
-    let outcome = world.block_on(async {
-        let receiver = start(&world, "receiver", Lines::default()).await;
-        let donor = start(&world, "donor", Lines::default()).await;
-        let emitters = [start(&world, "first", Emitter).await, start(&world, "second", Emitter).await];
+    with_world(1, async |world| {
+        let receiver = start(world, "receiver", Lines::default()).await;
+        let donor = start(world, "donor", Lines::default()).await;
+        let emitters = [start(world, "first", Gateway).await, start(world, "second", Gateway).await];
         let blocked = receiver.call(|_, cx| Box::pin(cx.sleep(400 * SECOND)));
         let partitions = async {
-            emit_without(&world, RECEIVER, &emitters[0], 0..30, SHORT).await;
+            emit_without(world, RECEIVER, &emitters[0], 0..30, SHORT).await;
             // The link to `emitter` returns first, so that it does not start as a relayed one. A link that
             // replaces another gets no credit while the receiver is blocked.
             world.apply(&Fault::partition(RECEIVER, [DONOR, EMITTERS[1 - emitter]])).unwrap();
             world.sleep(100 * SECOND).await;
             world.apply(&Fault::Heal).unwrap();
             world.sleep(100 * SECOND).await;
-            emit_without(&world, DONOR, &emitters[emitter], lines.clone(), len).await;
+            emit_without(world, DONOR, &emitters[emitter], lines.clone(), len).await;
             world.sleep(100 * SECOND).await;
             assert!(donor.with(|node, _| node.missed).await.unwrap() > 0, "the donor has a gap");
         };
@@ -114,8 +111,7 @@ fn missed_by_receiver(emitter: usize, lines: Range<u64>, len: usize) -> u64 {
             assert!(handled.iter().filter(|number| *number / 100 == emitter).is_sorted(), "{handled:?}");
         }
         missed
-    });
-    outcome.unwrap()
+    })
 }
 
 #[test]
@@ -141,18 +137,16 @@ fn queued_events_behind_a_gap_of_their_emitter_are_not_lost() {
 #[ignore = "slow"]
 fn the_last_events_of_an_idle_emitter_arrive_after_a_gap() {
     for seed in 0..6 {
-        let world = World::new(seed);
-        let outcome = world.block_on(async {
-            let _seed = start(&world, "receiver", Emitter).await;
-            let node = start(&world, "node", Lines::default()).await;
-            let emitters = [start(&world, "first", Emitter).await, start(&world, "second", Emitter).await];
-            emit_without(&world, RECEIVER, &emitters[0], 0..30, SHORT).await;
+        with_world(seed, async |world| {
+            let _seed = start(world, "receiver", Gateway).await;
+            let node = start(world, "node", Lines::default()).await;
+            let emitters = [start(world, "first", Gateway).await, start(world, "second", Gateway).await];
+            emit_without(world, RECEIVER, &emitters[0], 0..30, SHORT).await;
             world.sleep(100 * SECOND).await;
-            emit_without(&world, DONOR, &emitters[1], 100..130, SHORT).await;
+            emit_without(world, DONOR, &emitters[1], 100..130, SHORT).await;
             world.sleep(100 * SECOND).await;
             let accounted = node.with(|node, _| node.lines.len() as u64 + node.missed).await.unwrap();
             assert_eq!(accounted, 60, "seed {seed}");
         });
-        outcome.unwrap();
     }
 }

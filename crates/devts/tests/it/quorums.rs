@@ -1,14 +1,13 @@
 //! Tests `request_quorum` with slow, failing and absent replicas. Runs in virtual time.
 
-use crate::common::load::{Outcome, offer};
 use devts::errors::RequestError;
 use devts::sim::World;
 use devts::{Bytes, Context, Deferred, Error, Event, Node, NodeHandle, NodeId, Result};
+use devts_fixtures::load::{Outcome, offer};
+use devts_fixtures::{SECOND, with_world};
 use futures_util::future::join;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Default, Serialize, Deserialize, Event)]
 #[event("replica.write", reply = u32)]
@@ -45,8 +44,7 @@ impl Node for Replica {
 
 /// The handler of the last replica takes a second.
 fn with_replicas(test: impl AsyncFnOnce(&World, &[NodeHandle<Replica>], [NodeId; 3])) {
-    let world = World::new(1);
-    let scenario = async {
+    with_world(1, async |world| {
         let mut nodes = Vec::new();
         for (name, delay) in [("n1", Duration::ZERO), ("n2", SECOND / 1000), ("n3", SECOND)] {
             let replica = Replica { delay, ..Replica::default() };
@@ -54,9 +52,8 @@ fn with_replicas(test: impl AsyncFnOnce(&World, &[NodeHandle<Replica>], [NodeId;
                 .push(devts::join("n1:4000", replica).runtime(world.machine(name)).bind(4000).await.unwrap());
         }
         world.sleep(SECOND).await;
-        test(&world, &nodes, [0, 1, 2].map(|index| nodes[index].id())).await;
-    };
-    world.block_on(scenario).unwrap();
+        test(world, &nodes, [0, 1, 2].map(|index| nodes[index].id())).await;
+    });
 }
 
 #[test]

@@ -3,10 +3,9 @@
 
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Context, Event, Node, NodeHandle, Result};
+use devts_fixtures::{Operate, SECOND, with_world};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 /// An order whose handler takes the given number of milliseconds.
 #[derive(Serialize, Deserialize, Event)]
@@ -144,9 +143,7 @@ async fn restart(cluster: &SimCluster<Shop>) -> NodeHandle<Shop> {
     if cluster.node(0).is_some() {
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
     }
-    cluster.start(0).unwrap();
-    cluster.world().sleep(5 * SECOND).await;
-    cluster.node(0).expect("the node has started")
+    cluster.joined_after(0, 5 * SECOND).await
 }
 
 async fn counts(shop: &NodeHandle<Shop>, audit: &NodeHandle<Audit>) -> [u64; 2] {
@@ -155,10 +152,9 @@ async fn counts(shop: &NodeHandle<Shop>, audit: &NodeHandle<Audit>) -> [u64; 2] 
 
 #[test]
 fn changes_from_every_type_of_turn_are_recovered_exactly_once() {
-    let world = World::new(1);
-    let cluster = shop(&world);
-    let outcome = world.block_on(async {
-        let audit = audit(&world).await;
+    with_world(1, async |world| {
+        let cluster = shop(world);
+        let audit = audit(world).await;
         let mut shop = restart(&cluster).await;
         for round in 1..=3 {
             for _ in 0..10 {
@@ -176,16 +172,14 @@ fn changes_from_every_type_of_turn_are_recovered_exactly_once() {
             assert_eq!(counts(&shop, &audit).await, [round * 70; 2], "after the crash");
         }
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn node_killed_during_a_reaction_recovers_consistently_with_its_peers() {
     for seed in crate::common::seeds() {
-        let world = World::new(seed);
-        let cluster = shop(&world);
-        let outcome = world.block_on(async {
-            let audit = audit(&world).await;
+        with_world(seed, async |world| {
+            let cluster = shop(world);
+            let audit = audit(world).await;
             for round in 1..=4 {
                 let shop = restart(&cluster).await;
                 let [taken, known] = counts(&shop, &audit).await;
@@ -204,17 +198,15 @@ fn node_killed_during_a_reaction_recovers_consistently_with_its_peers() {
                 world.sleep(Duration::from_millis(world.random() % 600)).await;
             }
         });
-        outcome.unwrap();
     }
 }
 
 #[test]
 fn node_that_has_stored_no_event_recovers_those_since_its_first_join() {
     for earlier_events in [0, 5] {
-        let world = World::new(1);
-        let cluster = shop(&world);
-        let outcome = world.block_on(async {
-            let audit = audit(&world).await;
+        with_world(1, async |world| {
+            let cluster = shop(world);
+            let audit = audit(world).await;
             for _ in 0..earlier_events {
                 audit.emit(Placed(0)).await.unwrap();
             }
@@ -228,7 +220,6 @@ fn node_that_has_stored_no_event_recovers_those_since_its_first_join() {
             let shop = restart(&cluster).await;
             assert_eq!(counts(&shop, &audit).await, [3, 3], "with {earlier_events} earlier events");
         });
-        outcome.unwrap();
     }
 }
 
@@ -241,10 +232,9 @@ fn change_before_a_panic_is_applied_exactly_once() {
 /// Delivers `event` together with one that makes the shop panic. Every restart receives the second event
 /// again and panics again, but must not repeat the reaction to `event`.
 fn assert_applied_once(event: impl Event) {
-    let world = World::new(1);
-    let cluster = shop(&world);
-    let outcome = world.block_on(async {
-        let audit = audit(&world).await;
+    with_world(1, async |world| {
+        let cluster = shop(world);
+        let audit = audit(world).await;
         restart(&cluster).await;
         audit.emit(event).await.map_err(|_| "emit failed").unwrap();
         audit.emit(Broken).await.unwrap();
@@ -257,16 +247,14 @@ fn assert_applied_once(event: impl Event) {
         world.sleep(60 * SECOND).await;
         assert_eq!(counts(&restart(&cluster).await, &audit).await, [1, 1]);
     });
-    outcome.unwrap();
 }
 
 /// The log is missing some events, which arrived while the disk was full, but contains a later reaction.
 #[test]
 fn node_killed_after_a_full_disk_recovers_consistently_with_its_peers() {
-    let world = World::new(1);
-    let cluster = shop(&world);
-    let outcome = world.block_on(async {
-        let audit = audit(&world).await;
+    with_world(1, async |world| {
+        let cluster = shop(world);
+        let audit = audit(world).await;
         let shop = restart(&cluster).await;
         let disk = cluster.machine(0).expect("the machine exists").disk();
         shop.with(|shop, _| shop.receipts = vec![7; 8 << 20]).await.unwrap();
@@ -291,15 +279,13 @@ fn node_killed_after_a_full_disk_recovers_consistently_with_its_peers() {
             assert_eq!(counts(&shop, &audit).await, [6, 6], "process {process}");
         }
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn stop_also_runs_messages_that_queued_handlers_send_to_self() {
-    let world = World::new(1);
-    let cluster = shop(&world);
-    let outcome = world.block_on(async {
-        let audit = audit(&world).await;
+    with_world(1, async |world| {
+        let cluster = shop(world);
+        let audit = audit(world).await;
         let shop = restart(&cluster).await;
         for _ in 0..100 {
             audit.emit(Step(3)).await.unwrap();
@@ -309,5 +295,4 @@ fn stop_also_runs_messages_that_queued_handlers_send_to_self() {
         let shop = restart(&cluster).await;
         assert_eq!(counts(&shop, &audit).await, [400, 0]);
     });
-    outcome.unwrap();
 }

@@ -3,13 +3,12 @@
 use devts::errors::RequestError;
 use devts::sim::{Fault, Machine, World};
 use devts::{Builder, Cluster, Context, Event, Node, NodeHandle, NodeId, Result};
+use devts_fixtures::{SECOND, try_with_world};
 use futures_util::future::{join, join_all};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 /// The handler takes this long, and replies with its node's id.
 #[derive(Clone, Serialize, Deserialize, Event)]
@@ -61,10 +60,9 @@ fn owner(cluster: &Cluster, key: &str) -> NodeId {
 }
 
 fn with_rooms(count: usize, test: impl AsyncFnOnce(&Rooms) -> Result) {
-    let world = World::new(1);
-    let machines = (0..count).map(|number| world.machine(&format!("n{number}"))).collect();
-    let mut rooms = Rooms { world: world.clone(), runs: Arc::default(), machines, nodes: Vec::new() };
-    let outcome = world.block_on(async {
+    try_with_world(1, async |world| {
+        let machines = (0..count).map(|number| world.machine(&format!("n{number}"))).collect();
+        let mut rooms = Rooms { world: world.clone(), runs: Arc::default(), machines, nodes: Vec::new() };
         for machine in rooms.machines.clone() {
             let node = rooms.builder(machine).await?;
             rooms.nodes.push(node);
@@ -72,7 +70,6 @@ fn with_rooms(count: usize, test: impl AsyncFnOnce(&Rooms) -> Result) {
         world.sleep(SECOND).await;
         test(&rooms).await
     });
-    outcome.unwrap().unwrap();
 }
 
 fn check_routing(count: usize) {

@@ -5,9 +5,7 @@ use devts::security::Keyring;
 use devts::sim::World;
 use devts::toolkit::backup::{BackupRequest, BackupResponse};
 use devts::{Node, NodeHandle};
-use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
+use devts_fixtures::{SECOND, with_world};
 
 struct Counter(u8);
 
@@ -33,13 +31,11 @@ async fn join(world: &World, name: &str) -> NodeHandle<Counter> {
 
 /// Runs a test with a server, a busy node and a quiet node.
 fn with_three_nodes(test: impl AsyncFnOnce([NodeHandle<Counter>; 3])) {
-    let world = World::new(1);
-    let scenario = async {
-        let nodes = [join(&world, "n1").await, join(&world, "n2").await, join(&world, "n3").await];
+    with_world(1, async |world| {
+        let nodes = [join(world, "n1").await, join(world, "n2").await, join(world, "n3").await];
         world.sleep(SECOND).await;
         test(nodes).await;
-    };
-    world.block_on(scenario).unwrap();
+    });
 }
 
 #[test]
@@ -74,9 +70,8 @@ fn backup_transfers_of_one_node_do_not_abort_that_of_another() {
 #[test]
 #[ignore = "slow"]
 fn nodes_join_beside_an_address_that_exceeds_the_handshake_rate() {
-    let world = World::new(1);
-    let scenario = async {
-        let first = join(&world, "n1").await;
+    with_world(1, async |world| {
+        let first = join(world, "n1").await;
         let address = first.address();
         let busy = world.machine("n2");
         let dialler = busy.clone();
@@ -94,9 +89,8 @@ fn nodes_join_beside_an_address_that_exceeds_the_handshake_rate() {
         for name in ["n3", "n4", "n5", "n6", "n7", "n8"] {
             world.sleep(SECOND / 7).await;
             let start = first.now();
-            joined.push(join(&world, name).await);
+            joined.push(join(world, name).await);
             assert!(first.now() - start < SECOND / 10, "{name}: {:?}", first.now() - start);
         }
-    };
-    world.block_on(scenario).unwrap();
+    });
 }

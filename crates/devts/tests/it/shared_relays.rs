@@ -1,11 +1,10 @@
 //! Tests that the members which send through one relay share it fairly. Runs in virtual time.
 
-use devts::sim::{Plan, World};
+use devts::sim::Plan;
 use devts::{Bytes, Event, Node, NodeHandle};
+use devts_fixtures::{SECOND, with_world};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize, Event)]
 #[event("relayed.put", reply = ())]
@@ -24,9 +23,8 @@ impl Node for Sink {
 /// Only n2 can reach n1, over a link of `rate` bytes per second. n3 sends the requests, and `importers`
 /// further nodes send as fast as they can.
 fn requests_beside(importers: usize, rate: usize) -> (usize, Duration) {
-    let world = World::new(1);
-    let count = 3 + importers;
-    let scenario = async {
+    with_world(1, async |world| {
+        let count = 3 + importers;
         let mut nodes: Vec<NodeHandle<Sink>> = Vec::new();
         for number in 1..=count {
             let machine = world.machine(&format!("n{number}"));
@@ -53,8 +51,7 @@ fn requests_beside(importers: usize, rate: usize) -> (usize, Duration) {
             slowest = slowest.max(nodes[2].now() - start);
         }
         (succeeded, slowest)
-    };
-    world.block_on(scenario).unwrap()
+    })
 }
 
 #[test]

@@ -4,10 +4,10 @@ use devts::errors::{JoinError, TurnError};
 use devts::sim::World;
 use devts::toolkit::{SharedReader, SharedState, share_state};
 use devts::{Context, Node, NodeHandle, Result};
+use devts_fixtures::SECOND;
 use futures_util::FutureExt;
 use futures_util::future::join;
 use std::panic::AssertUnwindSafe;
-use std::time::Duration;
 
 #[derive(Default)]
 struct Counters {
@@ -32,8 +32,6 @@ fn sharing_two_values_of_one_type_fails_the_join() {
     let joined = world.block_on(joining.into_future()).unwrap();
     assert!(matches!(joined, Err(JoinError::Hook(_))), "{joined:?}");
 }
-
-const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 struct Pair {

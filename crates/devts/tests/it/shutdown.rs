@@ -3,6 +3,7 @@
 use crate::common::{ArcRuntime, ledger};
 use devts::errors::StopError;
 use devts::{run_until, try_run_until};
+use devts_fixtures::SECOND;
 use futures_util::future::join;
 use std::future::{pending, ready};
 use std::io;
@@ -17,8 +18,6 @@ in_virtual_time!(
     try_run_until_stops_the_nodes_and_returns_the_servers_error,
     try_run_until_returns_the_error_of_a_node_that_failed_before_the_server,
 );
-
-const SECOND: Duration = Duration::from_secs(1);
 
 async fn node_keeps_working_until_its_stop_guard_is_dropped(runtime: ArcRuntime) {
     let node = ledger(&runtime, ()).await.unwrap();

@@ -4,11 +4,11 @@
 use devts::Event;
 use devts::closures::{Cx, State};
 use devts::rt::{BoxFuture, Runtime, Transport};
-use devts_sim::{Machine, World};
+use devts_fixtures::{forward, with_world};
+use devts_sim::Machine;
 use futures_util::future::select;
 use serde::{Deserialize, Serialize};
 use std::future::{pending, poll_fn};
-use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -25,6 +25,8 @@ struct Busy {
 }
 
 impl Runtime for Busy {
+    forward!(machine: sleep, wall, blocking, fill_random, transport);
+
     fn name(&self) -> &'static str {
         "busy"
     }
@@ -37,23 +39,8 @@ impl Runtime for Busy {
             polled
         })));
     }
-    fn sleep(&self, duration: Duration) -> BoxFuture<()> {
-        self.machine.sleep(duration)
-    }
     fn now(&self) -> Duration {
         self.machine.now() + Duration::from_millis(self.worked.load(SeqCst))
-    }
-    fn wall(&self) -> Duration {
-        self.machine.wall()
-    }
-    fn blocking(&self, work: Box<dyn FnOnce() + Send + 'static>) -> BoxFuture<()> {
-        self.machine.blocking(work)
-    }
-    fn fill_random(&self, buffer: &mut [u8]) -> io::Result<()> {
-        self.machine.fill_random(buffer)
-    }
-    fn transport(&self) -> Arc<dyn Transport> {
-        self.machine.transport()
     }
 }
 
@@ -64,8 +51,7 @@ struct Work(u32, Vec<u8>);
 
 /// Handles one event per entry of `times`, and returns the longest time without a yield, in milliseconds.
 fn longest_wait(times: &[u32], to_itself: bool) -> u64 {
-    let world = World::new(1);
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
         let machine = world.machine("n1");
         let busy = Busy { machine: machine.clone(), worked: Arc::default(), longest: Arc::default() };
         let handle = async |busy: State<Busy>, Work(time, _): Work, _: Cx| {
@@ -91,15 +77,13 @@ fn longest_wait(times: &[u32], to_itself: bool) -> u64 {
             world.sleep(Duration::from_millis(1)).await;
         }
         busy.longest.load(SeqCst)
-    });
-    outcome.unwrap()
+    })
 }
 
 /// The clock advances, but no timer fires.
 #[test]
 fn driver_detects_slow_turns_even_if_its_timer_never_fires() {
-    let world = World::new(1);
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
         let machine = world.machine("n1");
         let busy = Busy { machine, worked: Arc::default(), longest: Arc::default() };
         let node = devts::closures::app("busy").state(()).join(()).runtime(busy.clone()).await.unwrap();
@@ -115,7 +99,6 @@ fn driver_detects_slow_turns_even_if_its_timer_never_fires() {
         };
         select(pin!(turn), pin!(checks)).await;
     });
-    outcome.unwrap();
 }
 
 #[test]

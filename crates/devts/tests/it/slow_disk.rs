@@ -5,20 +5,17 @@ use crate::common::workers::{later_worker, next_worker, worker};
 use devts::errors::{EmitError, RequestError, StopError};
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Bytes, Context, Node, NodeHandle};
+use devts_fixtures::{Operate, SECOND, with_world};
 use futures_util::future::{Either, select};
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 /// Starts two members. The first one's disk then runs out of space, leaving an event waiting to be persisted.
 async fn blocked(cluster: &SimCluster<Ledger>) -> [NodeHandle<Ledger>; 2] {
-    (0..2).for_each(|node| cluster.start(node).unwrap());
-    cluster.world().sleep(5 * SECOND).await;
-    let [node, other] = [0, 1].map(|node| cluster.node(node).expect("the node has started"));
+    cluster.start_together(0..2, 5 * SECOND).await;
+    let [node, other] = [0, 1].map(|node| cluster.handle(node));
     // Another process takes the space that releasing the reserve frees up.
     cluster.machine(0).expect("the machine exists").disk().set_capacity(Some(0));
     let emitter = node.clone();
@@ -33,9 +30,8 @@ fn pair(world: &World) -> SimCluster<Ledger> {
 
 #[test]
 fn request_times_out_while_events_wait_for_the_disk() {
-    let world = World::new(1);
-    let cluster = pair(&world);
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = pair(world);
         let [node, other] = blocked(&cluster).await;
         let started_at = world.now();
         let reply = node.request(other.id(), Book(2)).timeout(2 * SECOND).await;
@@ -48,14 +44,12 @@ fn request_times_out_while_events_wait_for_the_disk() {
         assert_eq!(lines, [1].into(), "the event has arrived, and the request has not");
         assert!(node.request(other.id(), Book(3)).await.unwrap());
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn diagnostics_respond_while_events_wait_for_the_disk() {
-    let world = World::new(1);
-    let cluster = pair(&world);
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = pair(world);
         let [node, other] = blocked(&cluster).await;
         let started_at = world.now();
         node.stats().await.unwrap();
@@ -63,14 +57,12 @@ fn diagnostics_respond_while_events_wait_for_the_disk() {
         node.nodes_of(node.id()).await.unwrap();
         assert!(world.now() - started_at < SECOND);
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn a_node_stops_in_time_while_events_wait_for_the_disk() {
-    let world = World::new(1);
-    let cluster = pair(&world);
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = pair(world);
         let [node, other] = blocked(&cluster).await;
         let started_at = world.now();
         let stopped = node.stop().await;
@@ -80,14 +72,12 @@ fn a_node_stops_in_time_while_events_wait_for_the_disk() {
         world.sleep(SECOND).await;
         assert_eq!(other.view().len(), 1);
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn node_keeps_running_when_fsync_reports_a_full_disk() {
-    let world = World::new(1);
-    let cluster = pair(&world);
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = pair(world);
         let disk = cluster.machine(0).expect("the machine exists").disk();
         disk.set_late(true);
         let [node, other] = blocked(&cluster).await;
@@ -99,17 +89,14 @@ fn node_keeps_running_when_fsync_reports_a_full_disk() {
         world.sleep(SECOND).await;
         assert_eq!(other.with(|ledger, _| ledger.0.clone()).await.unwrap(), [1, 2].into());
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn stop_reports_a_data_error_if_a_slow_disk_blocks_queued_turns() {
-    let world = World::new(1);
-    let cluster = pair(&world);
-    let outcome = world.block_on(async {
-        (0..2).for_each(|node| cluster.start(node).unwrap());
-        world.sleep(5 * SECOND).await;
-        let node = cluster.node(0).expect("the node has started");
+    with_world(1, async |world| {
+        let cluster = pair(world);
+        cluster.start_together(0..2, 5 * SECOND).await;
+        let node = cluster.handle(0);
         cluster.machine(0).expect("the machine exists").disk().set_speed(Some(1));
         for line in 0..2 {
             // Dispatch pauses while a megabyte of records is waiting to be written.
@@ -124,31 +111,25 @@ fn stop_reports_a_data_error_if_a_slow_disk_blocks_queued_turns() {
         let stopped = node.stop().await;
         assert!(matches!(stopped, Err(StopError::Data { .. })), "{stopped:?}");
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn node_that_joined_with_a_full_disk_emits_once_space_is_freed() {
-    let world = World::new(1);
-    let cluster = pair(&world);
-    let outcome = world.block_on(async {
-        (0..2).for_each(|node| cluster.start(node).unwrap());
-        world.sleep(5 * SECOND).await;
+    with_world(1, async |world| {
+        let cluster = pair(world);
+        cluster.start_together(0..2, 5 * SECOND).await;
         let disk = cluster.machine(1).expect("the machine exists").disk();
         disk.set_full(true);
-        let node = cluster.node(1).expect("the node has started");
+        let node = cluster.handle(1);
         node.emit(Booked(1)).await.expect("the reserve covers accepted events");
         cluster.apply(&Fault::kill(MachineId(1))).unwrap();
         disk.set_full(true); // other processes took the reserve's space
-        cluster.start(1).unwrap();
-        world.sleep(5 * SECOND).await;
-        let node = cluster.node(1).expect("the node has started");
+        let node = cluster.joined_after(1, 5 * SECOND).await;
         assert!(matches!(node.emit(Booked(2)).await, Err(EmitError::StorageFull(_))));
         disk.set_full(false);
         world.sleep(3 * SECOND).await;
         node.emit(Booked(3)).await.expect("the disk has space again");
     });
-    outcome.unwrap();
 }
 
 /// An event-sourced node with a large state.
@@ -182,31 +163,26 @@ impl Node for Register {
 /// faster than its disk can write checkpoints.
 #[test]
 fn checkpoints_of_merged_states_do_not_pile_up_on_a_slow_disk() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 3, |_| {
-        devts::join("worker:4000,later:4000,last:4000", Register(BTreeSet::new())).data("register")
-    });
-    let outcome = world.block_on(async {
-        let start = async |node| {
-            cluster.start(node).unwrap();
-            world.sleep(20 * SECOND).await;
-            cluster.node(node).expect("the node has started")
-        };
+    with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 3, |_| {
+            devts::join("worker:4000,later:4000,last:4000", Register(BTreeSet::new())).data("register")
+        });
+        let start = async |node| cluster.joined_after(node, 20 * SECOND).await;
         let lines =
             async |node: &NodeHandle<Register>| node.with(|register, _| register.0.clone()).await.unwrap();
         // A worker's history only has the events since it started, so replacing the worker discards the
         // earlier events.
-        let first_worker = worker(&world).await;
+        let first_worker = worker(world).await;
         start(0).await.stop().await.unwrap();
         let node = start(1).await;
         node.emit(Booked(1)).include_self().await.unwrap();
         node.stop().await.unwrap();
-        let later = later_worker(&world, &first_worker).await;
+        let later = later_worker(world, &first_worker).await;
         first_worker.stop().await.unwrap();
         let node = start(2).await;
         node.emit(Booked(2)).include_self().await.unwrap();
         node.stop().await.unwrap();
-        let _last = next_worker(&world, "last", &later).await;
+        let _last = next_worker(world, "last", &later).await;
         later.stop().await.unwrap();
 
         let node = start(0).await;
@@ -228,19 +204,16 @@ fn checkpoints_of_merged_states_do_not_pile_up_on_a_slow_disk() {
         (0..3).for_each(|node| cluster.apply(&Fault::kill(MachineId(node))).unwrap());
         assert_eq!(lines(&start(0).await).await, [1, 2].into(), "recovered from the local disk");
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn event_sourced_node_stops_cleanly_even_if_its_checkpoint_is_too_slow() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 1, |_| devts::join((), Register(BTreeSet::new())).data("register"));
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster =
+            SimCluster::new(world, 1, |_| devts::join((), Register(BTreeSet::new())).data("register"));
         let disk = cluster.machine(0).expect("the machine exists").disk();
         for line in 0..3 {
-            cluster.start(0).unwrap();
-            world.sleep(5 * SECOND).await;
-            let node = cluster.node(0).expect("the node has started");
+            let node = cluster.joined_after(0, 5 * SECOND).await;
             assert_eq!(node.with(|register, _| register.0.clone()).await.unwrap(), (0..line).collect());
             node.emit(Booked(line)).include_self().await.unwrap();
             disk.set_speed(Some(100_000));
@@ -248,26 +221,21 @@ fn event_sourced_node_stops_cleanly_even_if_its_checkpoint_is_too_slow() {
             disk.set_speed(None);
         }
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn stop_allows_extra_time_for_a_large_checkpoint() {
-    let world = World::new(1);
-    let cluster =
-        SimCluster::new(&world, 1, |_| devts::join((), Archive(vec![7; 16 << 20].into())).data("archive"));
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster =
+            SimCluster::new(world, 1, |_| devts::join((), Archive(vec![7; 16 << 20].into())).data("archive"));
         let disk = cluster.machine(0).expect("the machine exists").disk();
         for (speed, is_stored) in [(3 << 20, true), (1 << 20, false)] {
-            cluster.start(0).unwrap();
-            world.sleep(20 * SECOND).await;
-            let node = cluster.node(0).expect("the node has started");
+            let node = cluster.joined_after(0, 20 * SECOND).await;
             disk.set_speed(Some(speed));
             assert_eq!(node.stop().await.is_ok(), is_stored, "{speed} bytes a second");
             disk.set_speed(None);
         }
     });
-    outcome.unwrap();
 }
 
 /// A node that emits in its `joined` hook.
@@ -290,17 +258,15 @@ impl Node for Archive {
 
 #[test]
 fn node_stays_responsive_if_a_received_snapshot_does_not_fit_on_disk() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 2, |place| {
-        let scans = vec![7; if place.node() == 0 { 12 << 20 } else { 0 }].into();
-        devts::join(place.seeds(), Archive(scans)).data("archive")
-    });
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 2, |place| {
+            let scans = vec![7; if place.node() == 0 { 12 << 20 } else { 0 }].into();
+            devts::join(place.seeds(), Archive(scans)).data("archive")
+        });
         let disk = cluster.machine(1).expect("the machine exists").disk();
         disk.set_capacity(Some(10 << 20));
-        (0..2).for_each(|node| cluster.start(node).unwrap());
-        world.sleep(20 * SECOND).await;
-        let [first, node] = [0, 1].map(|node| cluster.node(node).expect("the node has started"));
+        cluster.start_together(0..2, 20 * SECOND).await;
+        let [first, node] = [0, 1].map(|node| cluster.handle(node));
         let got = node.with(|archive, _| archive.0.len());
         let Either::Left((got, _)) = select(pin!(got), world.sleep(SECOND)).await else {
             panic!("the call is blocked by the disk");
@@ -311,7 +277,6 @@ fn node_stays_responsive_if_a_received_snapshot_does_not_fit_on_disk() {
         world.sleep(70 * SECOND).await;
         assert!(disk.used() > 12 << 20, "the checkpoint is written once there is space");
     });
-    outcome.unwrap();
 }
 
 /// A node whose state is too large to be logged after every turn.
@@ -335,16 +300,13 @@ impl Node for Album {
 
 #[test]
 fn turns_without_events_encode_a_large_state_rarely() {
-    let world = World::new(1);
-    let snapshots = Arc::new(AtomicU32::new(0));
-    let known = snapshots.clone();
-    let cluster = SimCluster::new(&world, 1, move |_| {
-        devts::join((), Album { photos: vec![7; 8 << 20].into(), snapshots: known.clone() }).data("album")
-    });
-    let outcome = world.block_on(async {
-        cluster.start(0).unwrap();
-        world.sleep(SECOND).await;
-        let node = cluster.node(0).expect("the node has started");
+    with_world(1, async |world| {
+        let snapshots = Arc::new(AtomicU32::new(0));
+        let known = snapshots.clone();
+        let cluster = SimCluster::new(world, 1, move |_| {
+            devts::join((), Album { photos: vec![7; 8 << 20].into(), snapshots: known.clone() }).data("album")
+        });
+        let node = cluster.joined_after(0, SECOND).await;
         for _ in 0..600 {
             node.with(|_, _| ()).await.unwrap();
             world.sleep(SECOND / 2).await;
@@ -355,19 +317,15 @@ fn turns_without_events_encode_a_large_state_rarely() {
         node.with(|album, _| album.photos = vec![1].into()).await.unwrap();
         world.sleep(61 * SECOND).await;
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
-        cluster.start(0).unwrap();
-        world.sleep(SECOND).await;
-        let node = cluster.node(0).expect("the node has started");
+        let node = cluster.joined_after(0, SECOND).await;
         assert_eq!(node.with(|album, _| album.photos.to_vec()).await.unwrap(), [1]);
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn checkpoint_hangs_only_if_it_takes_much_longer_than_its_size_explains() {
     for (speed, hangs) in [(4 << 20, false), (2 << 20, true)] {
-        let world = World::new(1);
-        let scenario = async {
+        with_world(1, async |world| {
             let host = world.machine("n0");
             let process = devts::Process::new(()).with_runtime(host.clone());
             let node = process.join(Archive(vec![7; 48 << 20].into())).data("archive").await.unwrap();
@@ -381,7 +339,6 @@ fn checkpoint_hangs_only_if_it_takes_much_longer_than_its_size_explains() {
             }
             assert_eq!(has_hung, hangs, "{speed} bytes a second");
             process.ready().unwrap();
-        };
-        world.block_on(scenario).unwrap();
+        });
     }
 }

@@ -1,17 +1,14 @@
 //! Tests a transport that reports a refused connection only after 2 s, as Windows does.
 
+use devts::Builder;
 use devts::rt::{BoxFuture, Listener, Runtime, Stream, Transport};
 use devts::security::NoSecurity;
-use devts::sim::{Fault, Machine, World};
-use devts::{Builder, Node};
+use devts::sim::{Fault, Machine};
+use devts_fixtures::nodes::Quiet;
+use devts_fixtures::with_world;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::time::Duration;
-
-struct Quiet;
-
-#[devts::node("quiet")]
-impl Node for Quiet {}
 
 /// Simulated machines have loopback addresses. All other addresses refuse every connection.
 #[derive(Debug)]
@@ -52,9 +49,8 @@ fn on(machine: &Machine, node: Builder<Quiet>) -> Builder<Quiet> {
 
 #[test]
 fn killed_process_on_the_same_machine_is_noticed_without_its_refusal() {
-    let world = World::new(7);
-    let [one, two] = ["n1", "n2"].map(|name| world.machine(name));
-    let outcome = world.block_on(async {
+    with_world(7, async |world| {
+        let [one, two] = ["n1", "n2"].map(|name| world.machine(name));
         let first = on(&one, devts::join((), Quiet)).await.unwrap();
         let _second = on(&two, devts::join("n1:7000", Quiet)).await.unwrap();
         one.sleep(Duration::from_secs(5)).await;
@@ -63,17 +59,14 @@ fn killed_process_on_the_same_machine_is_noticed_without_its_refusal() {
         one.sleep(Duration::from_millis(300)).await;
         assert_eq!(first.view().len(), 1);
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn refusal_by_another_machine_is_not_mistaken_for_a_timeout() {
-    let world = World::new(7);
-    let machine = world.machine("n1");
-    let outcome = world.block_on(async {
+    with_world(7, async |world| {
+        let machine = world.machine("n1");
         let node = on(&machine, devts::join("192.0.2.1:7000", Quiet)).expect(3);
         let error = node.security(NoSecurity::plaintext_i_accept_the_risk()).await.err().unwrap();
         assert!(error.to_string().contains("192.0.2.1:7000 (connection refused)"), "{error}");
     });
-    outcome.unwrap();
 }

@@ -5,11 +5,9 @@ use crate::common::bookkeeping::{Booked, SEEDS, Scanned};
 use crate::common::with_day;
 use crate::common::workers::{next_worker, worker, worker_with};
 use devts::handlers::Gap;
-use devts::sim::{Fault, MachineId, SimCluster, World};
+use devts::sim::{Fault, MachineId, SimCluster};
 use devts::{Config, Context, Node, NodeHandle};
-use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
+use devts_fixtures::{Operate, SECOND, with_world};
 
 /// Records every event in a list, so duplicates are visible. It has no `merge` hook.
 #[derive(Default)]
@@ -65,13 +63,11 @@ fn config() -> Config {
 }
 
 async fn start(cluster: &SimCluster<Notes>, node: usize) -> NodeHandle<Notes> {
-    cluster.start(node).unwrap();
-    cluster.world().sleep(5 * SECOND).await;
-    cluster.node(node).expect("the node has started")
+    cluster.joined_after(node, 5 * SECOND).await
 }
 
 async fn stop(cluster: &SimCluster<Notes>, node: usize) {
-    cluster.node(node).expect("the node is running").stop().await.unwrap();
+    cluster.handle(node).stop().await.unwrap();
 }
 
 async fn book(node: &NodeHandle<Notes>, lines: std::ops::Range<u64>) {
@@ -91,16 +87,15 @@ async fn seen(node: &NodeHandle<Notes>) -> (Vec<u64>, u64) {
 /// forgotten before it returns.
 #[test]
 fn returning_node_gets_the_new_state_after_all_origins_were_forgotten() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 3, |place| {
-        devts::join(place.seeds(), Notes::default()).config(config()).data("notes")
-    });
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 3, |place| {
+            devts::join(place.seeds(), Notes::default()).config(config()).data("notes")
+        });
         for node in 0..3 {
             start(&cluster, node).await;
         }
         for lines in [0..1, 1..2] {
-            book(&cluster.node(0).expect("the node is running"), lines.clone()).await;
+            book(&cluster.handle(0), lines.clone()).await;
             for node in 0..2 {
                 stop(&cluster, node).await;
                 start(&cluster, node).await;
@@ -112,44 +107,40 @@ fn returning_node_gets_the_new_state_after_all_origins_were_forgotten() {
         }
         assert_eq!(seen(&start(&cluster, 2).await).await, (vec![0, 1], 0));
     });
-    outcome.unwrap();
 }
 
 /// The origin of the missed event is forgotten, while the origin of the event that the node has is still
 /// running.
 #[test]
 fn returning_node_gets_the_new_state_while_its_known_origins_still_run() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 3, |place| {
-        devts::join(place.seeds(), Notes::default()).config(config()).data("notes")
-    });
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 3, |place| {
+            devts::join(place.seeds(), Notes::default()).config(config()).data("notes")
+        });
         for node in 0..3 {
             start(&cluster, node).await;
         }
-        book(&cluster.node(0).expect("the node is running"), 0..1).await;
+        book(&cluster.handle(0), 0..1).await;
         world.sleep(SECOND).await;
         stop(&cluster, 2).await;
-        book(&cluster.node(1).expect("the node is running"), 1..2).await;
+        book(&cluster.handle(1), 1..2).await;
         stop(&cluster, 1).await;
         start(&cluster, 1).await;
         world.sleep(120 * SECOND).await;
         assert_eq!(seen(&start(&cluster, 2).await).await, (vec![0, 1], 0));
     });
-    outcome.unwrap();
 }
 
 /// All members that saw the origin stop have left since. The remaining member only learned of the origin from
 /// them.
 #[test]
 fn partitioned_node_gets_events_of_an_origin_that_no_current_member_met() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 5, |_| devts::join(SEEDS, Notes::default()));
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 5, |_| devts::join(SEEDS, Notes::default()));
         for node in 0..3 {
             start(&cluster, node).await;
         }
-        let cut_off = cluster.node(0).expect("the node is running");
+        let cut_off = cluster.handle(0);
         cluster.apply(&Fault::partition(MachineId(0), [1, 2, 3, 4].map(MachineId))).unwrap();
         world.sleep(10 * SECOND).await;
         book(&start(&cluster, 3).await, 0..1).await;
@@ -162,7 +153,6 @@ fn partitioned_node_gets_events_of_an_origin_that_no_current_member_met() {
         world.sleep(120 * SECOND).await;
         assert_eq!([seen(&cut_off).await, seen(&last).await], [(vec![0], 0), (vec![0], 0)]);
     });
-    outcome.unwrap();
 }
 
 /// The origin has either expired (1.5 times `forget_after`) or been forgotten. A paused node may not even
@@ -170,9 +160,9 @@ fn partitioned_node_gets_events_of_an_origin_that_no_current_member_met() {
 #[test]
 fn running_node_gets_the_new_state_after_a_long_partition_or_pause() {
     for (away, is_paused) in [(15, false), (120, false), (15, true), (120, true)] {
-        let world = World::new(1);
-        let cluster = SimCluster::new(&world, 3, |_| devts::join(SEEDS, Notes::default()).config(config()));
-        let outcome = world.block_on(async {
+        with_world(1, async |world| {
+            let cluster =
+                SimCluster::new(world, 3, |_| devts::join(SEEDS, Notes::default()).config(config()));
             let [first, emitter, last] =
                 [start(&cluster, 0).await, start(&cluster, 1).await, start(&cluster, 2).await];
             let fault = match is_paused {
@@ -189,7 +179,6 @@ fn running_node_gets_the_new_state_after_a_long_partition_or_pause() {
             let all = (vec![0], 0);
             assert_eq!([seen(&first).await, seen(&last).await], [all.clone(), all], "{away} s, {is_paused}");
         });
-        outcome.unwrap();
     }
 }
 
@@ -197,11 +186,10 @@ fn running_node_gets_the_new_state_after_a_long_partition_or_pause() {
 /// it.
 #[test]
 fn founder_with_empty_disk_gets_a_state_whose_origins_were_forgotten() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 2, |_| {
-        devts::join(&SEEDS[..2], Notes::default()).config(config()).data("notes")
-    });
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 2, |_| {
+            devts::join(&SEEDS[..2], Notes::default()).config(config()).data("notes")
+        });
         book(&start(&cluster, 0).await, 0..5).await;
         stop(&cluster, 0).await;
         start(&cluster, 0).await;
@@ -213,24 +201,22 @@ fn founder_with_empty_disk_gets_a_state_whose_origins_were_forgotten() {
         let all = ((0..5).collect(), 0);
         assert_eq!([seen(&first).await, seen(&founder).await], [all.clone(), all]);
     });
-    outcome.unwrap();
 }
 
 /// Each node has events from incarnations that the other node has never heard of.
 #[test]
 fn long_diverged_nodes_without_merge_keep_their_states_and_report_gaps() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 2, |_| {
-        let config = with_day(100 * SECOND);
-        devts::join(&SEEDS[..2], Notes::default()).config(config).data("notes")
-    });
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 2, |_| {
+            let config = with_day(100 * SECOND);
+            devts::join(&SEEDS[..2], Notes::default()).config(config).data("notes")
+        });
         for node in 0..2 {
             start(&cluster, node).await;
         }
         cluster.apply(&Fault::isolate(MachineId(0), 2)).unwrap();
         for (line, node) in (0..).zip([0, 1, 1, 1, 1]) {
-            book(&cluster.node(node).expect("the node is running"), line..line + 1).await;
+            book(&cluster.handle(node), line..line + 1).await;
             stop(&cluster, node).await;
             start(&cluster, node).await;
             world.sleep(30 * SECOND).await;
@@ -238,22 +224,20 @@ fn long_diverged_nodes_without_merge_keep_their_states_and_report_gaps() {
         world.sleep(300 * SECOND).await;
         cluster.heal();
         world.sleep(300 * SECOND).await;
-        let [first, second] = [0, 1].map(|node| cluster.node(node).expect("the node is running"));
+        let [first, second] = [0, 1].map(|node| cluster.handle(node));
         assert_eq!([seen(&first).await, seen(&second).await], [(vec![0], 4), (vec![1, 2, 3, 4], 1)]);
     });
-    outcome.unwrap();
 }
 
 /// The members reported the node's event as a gap and have since forgotten its origin. Nodes that start later
 /// do not learn of that gap.
 #[test]
 fn returning_node_keeps_events_that_the_members_are_missing() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 3, |_| {
-        devts::join("worker:4000", Notes::default()).config(config()).data("notes")
-    });
-    let outcome = world.block_on(async {
-        let worker = worker_with(&world, config()).await;
+    with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 3, |_| {
+            devts::join("worker:4000", Notes::default()).config(config()).data("notes")
+        });
+        let worker = worker_with(world, config()).await;
         book(&start(&cluster, 0).await, 0..1).await;
         stop(&cluster, 0).await;
         assert_eq!(seen(&start(&cluster, 1).await).await, (vec![], 1));
@@ -265,25 +249,24 @@ fn returning_node_keeps_events_that_the_members_are_missing() {
         stop(&cluster, 1).await;
         assert_eq!(seen(&start(&cluster, 0).await).await, (vec![0], 1));
     });
-    outcome.unwrap();
 }
 
 /// Events that were emitted before a node joined are never reported as a gap, regardless of their age.
 #[test]
 fn stateless_node_gets_a_gap_after_a_long_partition() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 2, |_| devts::join(&SEEDS[..2], Notes::default()).config(config()));
-    let reader = async |name| {
-        let machine = world.machine(name);
-        let address = format!("{}:4000", machine.ip());
-        devts::join(&SEEDS[..2], Reader::default())
-            .config(config())
-            .runtime(machine)
-            .bind(address)
-            .await
-            .unwrap()
-    };
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster =
+            SimCluster::new(world, 2, |_| devts::join(&SEEDS[..2], Notes::default()).config(config()));
+        let reader = async |name| {
+            let machine = world.machine(name);
+            let address = format!("{}:4000", machine.ip());
+            devts::join(&SEEDS[..2], Reader::default())
+                .config(config())
+                .runtime(machine)
+                .bind(address)
+                .await
+                .unwrap()
+        };
         let [_, emitter] = [start(&cluster, 0).await, start(&cluster, 1).await];
         let early = reader("early").await;
         book(&emitter, 0..2).await;
@@ -303,7 +286,6 @@ fn stateless_node_gets_a_gap_after_a_long_partition() {
             );
         }
     });
-    outcome.unwrap();
 }
 
 /// The writer emits its last events while it is partitioned from the reader, which is stateless and cannot
@@ -311,10 +293,9 @@ fn stateless_node_gets_a_gap_after_a_long_partition() {
 #[test]
 fn unsent_events_are_delivered_after_restart_from_stop_or_crash() {
     for stops in [false, true] {
-        let world = World::new(1);
-        let cluster =
-            SimCluster::new(&world, 1, |_| devts::join("reader:4000", Notes::default()).data("notes"));
-        let outcome = world.block_on(async {
+        with_world(1, async |world| {
+            let cluster =
+                SimCluster::new(world, 1, |_| devts::join("reader:4000", Notes::default()).data("notes"));
             let machine = world.machine("reader");
             let address = format!("{}:4000", machine.ip());
             let reader = devts::join((), Reader::default()).runtime(machine).bind(address).await.unwrap();
@@ -334,7 +315,6 @@ fn unsent_events_are_delivered_after_restart_from_stop_or_crash() {
             let lines = reader.with(|reader, _| reader.lines.clone()).await.unwrap();
             assert_eq!(lines, (0..11).collect::<Vec<_>>(), "stops: {stops}");
         });
-        outcome.unwrap();
     }
 }
 
@@ -343,12 +323,11 @@ fn unsent_events_are_delivered_after_restart_from_stop_or_crash() {
 #[test]
 fn a_founder_gets_the_newer_state_of_a_node_that_returns() {
     for (is_new, days) in [(false, false), (false, true), (true, false), (true, true)] {
-        let world = World::new(1);
-        let cluster = SimCluster::new(&world, 2, move |place| {
-            let disk = if is_new && (place.node(), place.start()) == (1, 2) { "new" } else { "notes" };
-            devts::join(&SEEDS[..2], Notes::default()).config(config()).data(disk)
-        });
-        let outcome = world.block_on(async {
+        with_world(1, async |world| {
+            let cluster = SimCluster::new(world, 2, move |place| {
+                let disk = if is_new && (place.node(), place.start()) == (1, 2) { "new" } else { "notes" };
+                devts::join(&SEEDS[..2], Notes::default()).config(config()).data(disk)
+            });
             let [first, _] = [start(&cluster, 0).await, start(&cluster, 1).await];
             book(&first, 0..5).await;
             world.sleep(SECOND).await;
@@ -362,7 +341,6 @@ fn a_founder_gets_the_newer_state_of_a_node_that_returns() {
             let all = ((0..10).collect(), 0);
             assert_eq!([seen(&first).await, seen(&founder).await], [all.clone(), all], "{is_new}, {days}");
         });
-        outcome.unwrap();
     }
 }
 
@@ -371,18 +349,17 @@ fn a_founder_gets_the_newer_state_of_a_node_that_returns() {
 #[test]
 fn persistent_node_gets_missed_events_after_stop_or_crash() {
     for stops in [false, true] {
-        let world = World::new(1);
-        let cluster =
-            SimCluster::new(&world, 1, |_| devts::join("worker:4000", Notes::default()).data("notes"));
-        let outcome = world.block_on(async {
-            let worker = worker(&world).await;
+        with_world(1, async |world| {
+            let cluster =
+                SimCluster::new(world, 1, |_| devts::join("worker:4000", Notes::default()).data("notes"));
+            let worker = worker(world).await;
             start(&cluster, 0).await;
             match stops {
                 true => stop(&cluster, 0).await,
                 false => cluster.apply(&Fault::kill(MachineId(0))).unwrap(),
             }
             world.sleep(10 * SECOND).await;
-            let later = next_worker(&world, "later", &worker).await;
+            let later = next_worker(world, "later", &worker).await;
             for line in 0..60 {
                 let worker = if line < 30 { &worker } else { &later };
                 worker.emit(Scanned(line, vec![7; 100_000].into())).await.unwrap();
@@ -391,9 +368,8 @@ fn persistent_node_gets_missed_events_after_stop_or_crash() {
             world.sleep(60 * SECOND).await;
             start(&cluster, 0).await;
             world.sleep(30 * SECOND).await;
-            let node = cluster.node(0).expect("the node is running");
+            let node = cluster.handle(0);
             assert_eq!(seen(&node).await, ((0..60).collect(), 0), "stops: {stops}");
         });
-        outcome.unwrap();
     }
 }

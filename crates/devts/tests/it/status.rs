@@ -2,8 +2,8 @@
 
 use crate::common::{ArcRuntime, until};
 use devts::errors::InfoError;
-use devts::membership::PeerEvent;
-use devts::{Builder, Cluster, Config, Context, Node, NodeHandle};
+use devts::{Builder, Cluster, Config, NodeHandle};
+use devts_fixtures::nodes::Observer;
 use futures_util::FutureExt;
 use std::time::Duration;
 
@@ -14,17 +14,6 @@ in_virtual_time!(
     #[ignore = "slow"]
     status_reaches_members_that_have_no_link_to_its_node,
 );
-
-/// Counts the calls of its `peer` hook.
-#[derive(Default)]
-struct Observer(u32);
-
-#[devts::node("observer")]
-impl Node for Observer {
-    async fn peer(&mut self, _: PeerEvent, _: &mut Context<Self>) {
-        self.0 += 1;
-    }
-}
 
 fn observer(runtime: &ArcRuntime, seed: Option<&NodeHandle<Observer>>) -> Builder<Observer> {
     let mut config = Config::local();

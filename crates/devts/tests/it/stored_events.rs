@@ -1,10 +1,11 @@
 //! Tests replaying logged events with a binary whose event schemas differ from those of the binary that wrote
 //! them.
 
-use crate::bad_data::{Other, book, directory, error_chain, files, ledger, lines, path};
+use crate::bad_data::{Other, book, directory, files, ledger, lines, path};
 use crate::common::bookkeeping::Booked;
 use crate::common::{ArcRuntime, Uuid};
 use devts::{Event, Node};
+use devts_fixtures::error_chain;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::future::IntoFuture;

@@ -1,12 +1,12 @@
 //! Tests checkpoints: a persisted state is always consistent with its version vector, and changes are
 //! persisted promptly. Runs in virtual time.
 
-use crate::bad_data::error_chain;
 use devts::codecs::Cbor;
 use devts::errors::StopError;
 use devts::settings::OnPanic;
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Bytes, Context, Event, Node, NodeHandle, Result};
+use devts_fixtures::{Operate, SECOND, error_chain, with_world};
 use futures_util::future::{join, join_all};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -14,8 +14,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize, Event)]
 #[event("till.sold")]
@@ -108,15 +106,14 @@ fn tills(world: &World, nodes: usize) -> SimCluster<Till> {
 
 /// Runs a test on a cluster of `nodes` tills.
 fn with_tills(nodes: usize, test: impl AsyncFnOnce(&SimCluster<Till>)) {
-    let world = World::new(1);
-    let cluster = tills(&world, nodes);
-    world.block_on(test(&cluster)).unwrap();
+    with_world(1, async |world| {
+        let cluster = tills(world, nodes);
+        test(&cluster).await
+    });
 }
 
 async fn start(cluster: &SimCluster<Till>, node: usize) -> NodeHandle<Till> {
-    cluster.start(node).unwrap();
-    cluster.world().sleep(5 * SECOND).await;
-    cluster.node(node).expect("the node has started")
+    cluster.joined_after(node, 5 * SECOND).await
 }
 
 /// Kills a node and restarts it.
@@ -365,8 +362,7 @@ fn stop_reports_unpersisted_received_events_when_the_disk_is_full() {
 fn change_in_the_joined_hook_is_persisted_without_a_later_turn() {
     with_tills(1, async |cluster| {
         for _ in 0..3 {
-            cluster.start(0).unwrap();
-            cluster.world().sleep(5 * SECOND).await;
+            cluster.start_and_wait(0, 5 * SECOND).await;
             cluster.apply(&Fault::kill(MachineId(0))).unwrap();
         }
         let node = start(cluster, 0).await;
@@ -417,13 +413,10 @@ impl Node for Odds {
 
 #[test]
 fn unrestorable_state_does_not_replace_the_log() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 1, |_| devts::join((), Odds::default()).data("odds"));
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 1, |_| devts::join((), Odds::default()).data("odds"));
         for start in 0..2 {
-            cluster.start(0).unwrap();
-            world.sleep(5 * SECOND).await;
-            let node = cluster.node(0).expect("the node has started");
+            let node = cluster.joined_after(0, 5 * SECOND).await;
             assert_eq!(node.with(|odds, _| odds.0.len()).await, Ok(20 * start));
             for number in 1..=20 {
                 // Together, these events exceed the log size that triggers a checkpoint.
@@ -432,22 +425,17 @@ fn unrestorable_state_does_not_replace_the_log() {
             cluster.apply(&Fault::kill(MachineId(0))).unwrap();
         }
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn stop_reports_a_final_state_that_cannot_be_restored() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 1, |_| devts::join((), Odds::default()).data("odds"));
-    let outcome = world.block_on(async {
-        cluster.start(0).unwrap();
-        world.sleep(5 * SECOND).await;
-        let node = cluster.node(0).expect("the node has started");
+    with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 1, |_| devts::join((), Odds::default()).data("odds"));
+        let node = cluster.joined_after(0, 5 * SECOND).await;
         node.with(|odds, _| odds.0.push(Odd(2))).await.unwrap();
         let stopped = node.stop().await;
         assert!(matches!(stopped, Err(StopError::Data { .. })), "{stopped:?}");
     });
-    outcome.unwrap();
 }
 
 /// Counts how often each event was applied. The handler takes a random time.
@@ -509,14 +497,12 @@ fn count(world: &World, node: &NodeHandle<Tally>, first: u64, acknowledged: &Arc
 #[ignore = "slow"]
 fn each_event_is_applied_once_regardless_of_when_the_process_is_killed() {
     for seed in crate::common::seeds() {
-        let world = World::new(seed);
-        let cluster = SimCluster::new(&world, 1, |_| devts::join((), Tally(BTreeMap::new())).data("tally"));
-        let outcome = world.block_on(async {
+        with_world(seed, async |world| {
+            let cluster =
+                SimCluster::new(world, 1, |_| devts::join((), Tally(BTreeMap::new())).data("tally"));
             let acknowledged = Arc::new(Mutex::new(BTreeSet::new()));
             for round in 0..5 {
-                cluster.start(0).unwrap();
-                world.sleep(5 * SECOND).await;
-                let node = cluster.node(0).expect("the node has started");
+                let node = cluster.joined_after(0, 5 * SECOND).await;
                 let counts = node.with(|tally, _| tally.0.clone()).await.unwrap();
                 let wrong: Vec<_> = counts.iter().filter(|(_, times)| **times != 1).collect();
                 assert!(wrong.is_empty(), "seed {seed}, round {round}: {wrong:?}");
@@ -529,13 +515,12 @@ fn each_event_is_applied_once_regardless_of_when_the_process_is_killed() {
                     .collect();
                 assert!(lost.is_empty(), "seed {seed}, round {round}: {lost:?} are lost");
                 assert_eq!(counts.is_empty(), round == 0);
-                count(&world, &node, round * 1_000_000, &acknowledged);
+                count(world, &node, round * 1_000_000, &acknowledged);
                 world.sleep(Duration::from_millis(500 + world.random() % 3000)).await;
                 cluster.apply(&Fault::kill(MachineId(0))).unwrap();
             }
             world.sleep(SECOND).await; // let the last round's tasks exit and drop their `World`
         });
-        outcome.unwrap();
     }
 }
 

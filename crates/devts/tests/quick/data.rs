@@ -5,6 +5,8 @@ use crate::common::workers::worker;
 use devts::errors::{EmitError, StopError, TurnError};
 use devts::sim::{Fault, Faults, MachineId, Run, Sim, SimCluster, World};
 use devts::{Context, NodeHandle, Result};
+use devts_fixtures::disks::image_of;
+use devts_fixtures::{Operate, SECOND, with_world};
 use futures_util::future::join3;
 use std::collections::BTreeSet;
 use std::fs;
@@ -26,19 +28,14 @@ impl Ledger {
 /// Two ways to exceed a wire frame: many small events in one turn, and a single large event.
 const SCANS: [(u32, usize); 2] = [(1000, 100), (1, 70_000)];
 
-const SECOND: Duration = Duration::from_secs(1);
-
 #[test]
 fn single_node_recovers_its_state_after_a_power_loss() {
     for seed in crate::common::seeds() {
-        let world = World::new(seed);
-        let cluster = SimCluster::new(&world, 1, |_| devts::join((), Ledger::default()).data("ledger"));
-        let outcome = world.block_on(async {
+        with_world(seed, async |world| {
+            let cluster = SimCluster::new(world, 1, |_| devts::join((), Ledger::default()).data("ledger"));
             let mut lines = BTreeSet::new();
             for line in 0..10 {
-                cluster.start(0).unwrap();
-                world.sleep(SECOND).await;
-                let node = cluster.node(0).expect("the node has started");
+                let node = cluster.joined_after(0, SECOND).await;
                 assert_eq!(node.with(|ledger, _| ledger.0.clone()).await.unwrap(), lines, "seed {seed}");
                 node.request(node.id(), Book(line)).await.unwrap();
                 lines.insert(line);
@@ -50,7 +47,6 @@ fn single_node_recovers_its_state_after_a_power_loss() {
                 cluster.apply(&Fault::power_off(MachineId(0))).unwrap();
             }
         });
-        outcome.unwrap();
     }
 }
 
@@ -104,70 +100,59 @@ fn acknowledged_writes_survive_power_loss_of_all_nodes() {
 #[test]
 fn events_persisted_but_unsent_before_a_crash_reach_peers_after_restart() {
     for scans in SCANS {
-        let world = World::new(1);
-        let cluster =
-            SimCluster::new(&world, 2, |place| devts::join(place.seeds(), Ledger::default()).data("ledger"));
-        let outcome = world.block_on(async {
-            (0..2).for_each(|node| cluster.start(node).unwrap());
-            world.sleep(5 * SECOND).await;
+        with_world(1, async |world| {
+            let cluster = SimCluster::new(world, 2, |place| {
+                devts::join(place.seeds(), Ledger::default()).data("ledger")
+            });
+            cluster.start_together(0..2, 5 * SECOND).await;
             cluster.apply(&Fault::partition(MachineId(0), MachineId(1))).unwrap();
-            let node = cluster.node(0).expect("the node has started");
+            let node = cluster.handle(0);
             for (line, scans) in [(1, scans), (2, (1, 1))] {
                 node.with(move |ledger, cx| ledger.scan(line, scans, cx)).await.unwrap().unwrap();
             }
             cluster.apply(&Fault::kill(MachineId(0))).unwrap();
             cluster.heal();
-            cluster.start(0).unwrap();
-            world.sleep(10 * SECOND).await;
-            let other = cluster.node(1).expect("the node is running");
+            cluster.start_and_wait(0, 10 * SECOND).await;
+            let other = cluster.handle(1);
             assert_eq!(other.with(|ledger, _| ledger.0.clone()).await.unwrap(), [1, 2].into(), "{scans:?}");
         });
-        outcome.unwrap();
     }
 }
 
 /// The checkpoint contains the earlier events, and the log has the later ones.
 #[test]
 fn received_events_before_and_after_a_checkpoint_survive_a_crash() {
-    let world = World::new(1);
-    let cluster =
-        SimCluster::new(&world, 1, |_| devts::join("worker:4000", Ledger::default()).data("ledger"));
-    let outcome = world.block_on(async {
-        let worker = worker(&world).await;
-        cluster.start(0).unwrap();
-        world.sleep(10 * SECOND).await;
+    with_world(1, async |world| {
+        let cluster =
+            SimCluster::new(world, 1, |_| devts::join("worker:4000", Ledger::default()).data("ledger"));
+        let worker = worker(world).await;
+        cluster.start_and_wait(0, 10 * SECOND).await;
         for line in 0..5 {
             worker.emit(Booked(line)).await.unwrap();
             world.sleep(SECOND).await;
-            let node = cluster.node(0).expect("the node is running");
+            let node = cluster.handle(0);
             node.with(move |ledger, _| ledger.0.insert(100 + line)).await.unwrap();
             world.sleep(3 * SECOND).await;
         }
         worker.emit(Booked(5)).await.unwrap();
         world.sleep(SECOND).await;
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
-        cluster.start(0).unwrap();
-        world.sleep(10 * SECOND).await;
-        let node = cluster.node(0).expect("the node is running");
+        let node = cluster.joined_after(0, 10 * SECOND).await;
         let lines = node.with(|ledger, _| ledger.0.clone()).await.unwrap();
         assert_eq!(lines, (0..6).chain(100..105).collect());
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn turn_can_await_a_request_after_emitting_a_persisted_event() {
-    let world = World::new(1);
-    let cluster =
-        SimCluster::new(&world, 2, |place| devts::join(place.seeds(), Ledger::default()).data("ledger"));
-    let outcome = world.block_on(async {
-        (0..2).for_each(|node| cluster.start(node).unwrap());
-        world.sleep(5 * SECOND).await;
-        let [a, b] = [0, 1].map(|node| cluster.node(node).expect("the node has started"));
+    with_world(1, async |world| {
+        let cluster =
+            SimCluster::new(world, 2, |place| devts::join(place.seeds(), Ledger::default()).data("ledger"));
+        cluster.start_together(0..2, 5 * SECOND).await;
+        let [a, b] = [0, 1].map(|node| cluster.handle(node));
         assert!(a.request(a.id(), Copy(1, b.id())).await.unwrap());
         assert_eq!(a.with(|ledger, _| ledger.0.len()).await.unwrap(), 2);
     });
-    outcome.unwrap();
 }
 
 /// Books a line on one of the running nodes. Returns whether the write was acknowledged.
@@ -180,20 +165,18 @@ async fn book(cluster: &SimCluster<Ledger>, line: u64) -> bool {
 #[test]
 fn every_node_recovers_all_writes_after_a_cluster_wide_power_loss() {
     for seed in crate::common::seeds() {
-        let world = World::new(seed);
-        let seeds = ["n1:4000", "n2:4000", "n3:4000"];
-        let cluster = SimCluster::new(&world, 3, move |_| {
-            devts::join(seeds, Ledger::default()).expect(3).data("ledger")
-        });
-        let outcome = world.block_on(async {
+        with_world(seed, async |world| {
+            let seeds = ["n1:4000", "n2:4000", "n3:4000"];
+            let cluster = SimCluster::new(world, 3, move |_| {
+                devts::join(seeds, Ledger::default()).expect(3).data("ledger")
+            });
             let mut lines = BTreeSet::new();
             for round in 0..4 {
                 // Start the nodes in varying order and with varying delays. In odd rounds, one node stays
                 // down.
                 let order = [0, 1, 2].map(|node| (node + seed as usize + round) % 3);
                 for node in &order[..3 - round % 2] {
-                    cluster.start(*node).unwrap();
-                    world.sleep(Duration::from_millis(700 * (seed % 5))).await;
+                    cluster.start_and_wait(*node, Duration::from_millis(700 * (seed % 5))).await;
                 }
                 let mut checked = BTreeSet::new();
                 while checked.len() < 3 - round % 2 {
@@ -222,7 +205,6 @@ fn every_node_recovers_all_writes_after_a_cluster_wide_power_loss() {
             }
             assert!(lines.len() > 100);
         });
-        outcome.unwrap();
     }
 }
 
@@ -231,53 +213,44 @@ fn every_node_recovers_all_writes_after_a_cluster_wide_power_loss() {
 fn returning_node_fills_gaps_that_its_peers_had_reported() {
     let mut given_up = 0;
     for pause in 0..20 {
-        let world = World::new(pause);
-        let seeds = ["n1:4000", "n2:4000", "n3:4000"];
-        let cluster = SimCluster::new(&world, 3, move |_| {
-            devts::join(seeds, Ledger::default()).expect(3).data("ledger")
-        });
-        let outcome = world.block_on(async {
+        with_world(pause, async |world| {
+            let seeds = ["n1:4000", "n2:4000", "n3:4000"];
+            let cluster = SimCluster::new(world, 3, move |_| {
+                devts::join(seeds, Ledger::default()).expect(3).data("ledger")
+            });
             let lines = async |node| {
-                let node = cluster.node(node).expect("the node has started");
+                let node = cluster.handle(node);
                 node.with(|ledger: &mut Ledger, _| ledger.0.len()).await.unwrap()
             };
-            (0..3).for_each(|node| cluster.start(node).unwrap());
-            world.sleep(5 * SECOND).await;
+            cluster.start_together(0..3, 5 * SECOND).await;
             (0..2).for_each(|node| cluster.apply(&Fault::kill(MachineId(node))).unwrap());
-            let last = cluster.node(2).expect("the node has started");
+            let last = cluster.handle(2);
             for line in 0..50 {
                 last.request(last.id(), Book(line)).await.unwrap();
             }
             // Only the last node's disk has the lines. Kill that node while the first node is joining it.
-            cluster.start(0).unwrap();
-            world.sleep(Duration::from_millis(pause)).await;
+            cluster.start_and_wait(0, Duration::from_millis(pause)).await;
             cluster.apply(&Fault::kill(MachineId(2))).unwrap();
-            cluster.start(1).unwrap();
-            world.sleep(20 * SECOND).await;
+            cluster.start_and_wait(1, 20 * SECOND).await;
             given_up += u32::from(cluster.node(0).is_some() && lines(0).await == 0);
-            cluster.start(2).unwrap();
-            world.sleep(20 * SECOND).await;
+            cluster.start_and_wait(2, 20 * SECOND).await;
             for node in 0..3 {
                 assert_eq!(lines(node).await, 50, "n{} after a pause of {pause} ms", node + 1);
             }
         });
-        outcome.unwrap();
     }
     assert!(given_up > 0);
 }
 
 /// Starts the first node.
 async fn first(cluster: &SimCluster<Ledger>) -> NodeHandle<Ledger> {
-    cluster.start(0).unwrap();
-    cluster.world().sleep(SECOND).await;
-    cluster.node(0).expect("the node has started")
+    cluster.joined_after(0, SECOND).await
 }
 
 #[test]
 fn failed_fsync_stops_the_node_and_acknowledges_nothing() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 1, |_| devts::join((), Ledger::default()).data("ledger"));
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 1, |_| devts::join((), Ledger::default()).data("ledger"));
         let node = first(&cluster).await;
         cluster.machine(0).expect("the machine exists").disk().fail_next_sync();
         let booked = node.with(|_, cx| cx.emit(Booked(2)).is_ok());
@@ -289,15 +262,13 @@ fn failed_fsync_stops_the_node_and_acknowledges_nothing() {
         assert!(requested.is_err());
         assert!(matches!(node.stopped().await, Err(StopError::Data { .. })));
     });
-    outcome.unwrap();
 }
 
 /// Both a new log segment and a checkpoint need a new file descriptor.
 #[test]
 fn file_descriptor_exhaustion_loses_no_events() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 1, |_| devts::join((), Ledger::default()).data("ledger"));
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 1, |_| devts::join((), Ledger::default()).data("ledger"));
         let node = first(&cluster).await;
         let disk = cluster.machine(0).expect("the machine exists").disk();
         disk.set_exhausted(true);
@@ -314,15 +285,13 @@ fn file_descriptor_exhaustion_loses_no_events() {
         let node = first(&cluster).await;
         assert_eq!(node.with(|ledger, _| ledger.0.clone()).await.unwrap(), (0..=40).collect());
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn full_disk_refuses_events_until_space_is_freed() {
     for (is_quota, is_late) in [(false, false), (true, false), (false, true)] {
-        let world = World::new(1);
-        let cluster = SimCluster::new(&world, 1, |_| devts::join((), Ledger::default()).data("ledger"));
-        let outcome = world.block_on(async {
+        with_world(1, async |world| {
+            let cluster = SimCluster::new(world, 1, |_| devts::join((), Ledger::default()).data("ledger"));
             let node = first(&cluster).await;
             let disk = cluster.machine(0).expect("the machine exists").disk();
             disk.set_quota(is_quota);
@@ -336,16 +305,14 @@ fn full_disk_refuses_events_until_space_is_freed() {
             world.sleep(3 * SECOND).await;
             node.emit(Booked(3)).await.expect("the disk has space again");
         });
-        outcome.unwrap();
     }
 }
 
 #[test]
 fn node_restarts_on_a_full_disk_without_losing_data() {
     for is_quota in [false, true] {
-        let world = World::new(1);
-        let cluster = SimCluster::new(&world, 1, |_| devts::join((), Ledger::default()).data("ledger"));
-        let outcome = world.block_on(async {
+        with_world(1, async |world| {
+            let cluster = SimCluster::new(world, 1, |_| devts::join((), Ledger::default()).data("ledger"));
             let node = first(&cluster).await;
             node.request(node.id(), Book(0)).await.unwrap();
             let mut lines = BTreeSet::from([0]);
@@ -355,9 +322,7 @@ fn node_restarts_on_a_full_disk_without_losing_data() {
             disk.set_full(true);
             for line in 1..5 {
                 cluster.apply(&Fault::kill(MachineId(0))).unwrap();
-                cluster.start(0).unwrap();
-                world.sleep(SECOND).await;
-                let node = cluster.node(0).expect("the node starts by using the reserve");
+                let node = cluster.joined_after(0, SECOND).await;
                 assert_eq!(node.with(|ledger, _| ledger.0.clone()).await.unwrap(), lines);
                 match node.request(node.id(), Book(line)).await {
                     Ok(_) => _ = lines.insert(line),
@@ -374,7 +339,6 @@ fn node_restarts_on_a_full_disk_without_losing_data() {
                 .await
                 .expect("the disk has space again");
         });
-        outcome.unwrap();
     }
 }
 
@@ -388,20 +352,16 @@ fn samples_of_all_disk_formats_can_be_opened() {
     }
     let mut opened = 0;
     for format in fs::read_dir(formats).unwrap().map(|entry| entry.unwrap().path()) {
-        let world = World::new(1);
-        let cluster = SimCluster::new(&world, 1, |_| devts::join((), Ledger::default()).data("ledger"));
-        let disk = cluster.machine(0).expect("the machine exists").disk();
-        for file in fs::read_dir(&format).unwrap().map(|entry| entry.unwrap()) {
-            let name = format!("ledger/{}", file.file_name().to_string_lossy());
-            disk.open(&name).unwrap().append(&fs::read(file.path()).unwrap()).unwrap();
-        }
-        let outcome = world.block_on(async {
-            cluster.start(0).unwrap();
-            world.sleep(SECOND).await;
-            let node = cluster.node(0).expect("the node has started");
+        with_world(1, async |world| {
+            let cluster = SimCluster::new(world, 1, |_| devts::join((), Ledger::default()).data("ledger"));
+            let disk = cluster.machine(0).expect("the machine exists").disk();
+            for file in fs::read_dir(&format).unwrap().map(|entry| entry.unwrap()) {
+                let name = format!("ledger/{}", file.file_name().to_string_lossy());
+                disk.open(&name).unwrap().append(&fs::read(file.path()).unwrap()).unwrap();
+            }
+            let node = cluster.joined_after(0, SECOND).await;
             assert_eq!(node.with(|ledger, _| ledger.0.clone()).await.unwrap(), (0..10).collect());
         });
-        outcome.unwrap();
         opened += 1;
     }
     assert!(opened >= 1);
@@ -413,9 +373,7 @@ fn write_format(directory: &Path) {
     let cluster = SimCluster::new(&world, 1, |_| devts::join((), Ledger::default()).data("ledger"));
     let outcome = world.block_on(async {
         for lines in [0..5, 5..10] {
-            cluster.start(0).unwrap();
-            world.sleep(SECOND).await;
-            let node = cluster.node(0).expect("the node has started");
+            let node = cluster.joined_after(0, SECOND).await;
             for line in lines.clone() {
                 node.request(node.id(), Book(line)).await.unwrap();
             }
@@ -426,12 +384,9 @@ fn write_format(directory: &Path) {
         }
     });
     outcome.unwrap();
-    let disk = cluster.machine(0).expect("the machine exists").disk();
+    let image = image_of(&cluster.machine(0).expect("the machine exists"));
     fs::create_dir_all(directory).unwrap();
-    for name in disk.list().iter().filter(|name| name.contains('-')) {
-        let file = disk.open(name).unwrap();
-        let mut content = vec![0; file.len().unwrap() as usize];
-        file.read_exact_at(0, &mut content).unwrap();
+    for (name, content) in image.iter().filter(|(name, _)| name.contains('-')) {
         fs::write(directory.join(name.trim_start_matches("ledger/")), content).unwrap();
     }
 }

@@ -7,6 +7,7 @@ use devts::security::NoSecurity;
 use devts::settings::Profile;
 use devts::sim::{Fault, MachineId};
 use devts::{Config, Node, NodeId};
+use devts_fixtures::{with_history, with_world};
 use devts_sim::World;
 use futures_util::future::join;
 use serde::{Deserialize, Serialize};
@@ -157,8 +158,7 @@ async fn builder_errors_name_the_invalid_setting(runtime: ArcRuntime) {
     assert!(matches!(error, JoinError::Address { what: "bind", source: Some(_), .. }), "{error}");
     let error = soon().advertise("x.invalid:1").await.unwrap_err();
     assert!(matches!(error, JoinError::Address { what: "advertise", .. }), "{error}");
-    let mut config = Config::lan();
-    config.engine.history = 0;
+    let config = with_history(0);
     let error = ledger(&runtime, ()).config(config).await.unwrap_err();
     assert!(error.to_string().contains("engine.history"), "{error}");
     let error = devts::join((), Twice).runtime(runtime.clone()).await.unwrap_err();
@@ -293,9 +293,8 @@ fn join_reports_no_majority_after_a_duplicate_id_is_released() {
 /// A node that starts in isolation cannot detect that its id is already in use.
 #[test]
 fn older_of_two_members_with_the_same_id_stops() {
-    let world = World::new(1);
-    let machines = ["n1", "n2", "n3"].map(|name| Arc::new(world.machine(name)) as ArcRuntime);
-    let peer_events = world.block_on(async {
+    let peer_events = with_world(1, async |world| {
+        let machines = ["n1", "n2", "n3"].map(|name| Arc::new(world.machine(name)) as ArcRuntime);
         let id = NodeId::new(7).unwrap();
         let first = ledger(&machines[0], ()).bind("127.0.0.1:7000").await.unwrap();
         let older = ledger(&machines[1], first.address()).node_id(id).bind("127.0.0.2:7000").await.unwrap();
@@ -307,16 +306,15 @@ fn older_of_two_members_with_the_same_id_stops() {
         stop([younger, first]).await;
         peers
     });
-    assert!(peer_events.unwrap().iter().any(|peer| peer.starts_with("DuplicateId")));
+    assert!(peer_events.iter().any(|peer| peer.starts_with("DuplicateId")));
 }
 
 /// The previous incarnation had a higher boot number. The error must blame the clock, not a duplicate id.
 #[test]
 fn a_node_restarted_alone_with_its_clock_set_back_stops_with_an_error() {
-    let world = World::new(1);
-    let [runtime, _] = ["n1", "n2"].map(|name| Arc::new(world.machine(name)) as ArcRuntime);
-    let node = MachineId(1);
-    let outcome = world.block_on(async {
+    let outcome = with_world(1, async |world| {
+        let [runtime, _] = ["n1", "n2"].map(|name| Arc::new(world.machine(name)) as ArcRuntime);
+        let node = MachineId(1);
         let first = ledger(&runtime, ()).await.unwrap();
         let second = async || {
             let runtime: ArcRuntime = Arc::new(world.at(1).unwrap());
@@ -338,16 +336,15 @@ fn a_node_restarted_alone_with_its_clock_set_back_stops_with_an_error() {
         stop([first]).await;
         outcome
     });
-    assert_eq!(outcome.unwrap(), Err(StopError::ClockSetBack));
+    assert_eq!(outcome, Err(StopError::ClockSetBack));
 }
 
 /// A name can resolve to many stale addresses before the live one.
 #[test]
 fn stale_addresses_of_a_seed_name_do_not_prevent_a_join() {
-    let world = World::new(1);
-    let machines = ["n1", "n2"].map(|name| Arc::new(world.machine(name)) as ArcRuntime);
-    world.set_name("all", (11..31).chain([2]).map(|last| IpAddr::from([127, 0, 0, last])).collect());
-    let joined = world.block_on(async {
+    let joined = with_world(1, async |world| {
+        let machines = ["n1", "n2"].map(|name| Arc::new(world.machine(name)) as ArcRuntime);
+        world.set_name("all", (11..31).chain([2]).map(|last| IpAddr::from([127, 0, 0, last])).collect());
         let first = ledger(&machines[1], ()).bind("127.0.0.2:7000").await.unwrap();
         let joiner = ledger(&machines[0], "all:7000").bind("127.0.0.1:7000").must_join();
         let second = joiner.timeout(Duration::from_secs(60)).await.unwrap();
@@ -355,22 +352,21 @@ fn stale_addresses_of_a_seed_name_do_not_prevent_a_join() {
         stop([second, first]).await;
         seen
     });
-    assert_eq!(joined.unwrap(), 2);
+    assert_eq!(joined, 2);
 }
 
 /// A service name resolves to all running nodes, and most resolvers list the joiner's own address first.
 #[test]
 fn joiner_skips_its_own_address_behind_a_seed_name() {
-    let world = World::new(1);
-    let machines = ["n1", "n2"].map(|name| Arc::new(world.machine(name)) as ArcRuntime);
-    let [one, other] = [1, 2].map(|last| IpAddr::from([127, 0, 0, last]));
-    world.set_name("all", vec![one, other]);
-    let joined = world.block_on(async {
+    let joined = with_world(1, async |world| {
+        let machines = ["n1", "n2"].map(|name| Arc::new(world.machine(name)) as ArcRuntime);
+        let [one, other] = [1, 2].map(|last| IpAddr::from([127, 0, 0, last]));
+        world.set_name("all", vec![one, other]);
         let first = ledger(&machines[1], "all:7000").bind("127.0.0.2:7000").await.unwrap();
         let second = ledger(&machines[0], "all:7000").bind("127.0.0.1:7000").must_join().await.unwrap();
         let seen = second.view().len();
         stop([second, first]).await;
         seen
     });
-    assert_eq!(joined.unwrap(), 2);
+    assert_eq!(joined, 2);
 }

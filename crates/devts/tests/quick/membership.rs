@@ -5,9 +5,10 @@ use crate::common::workers::Worker;
 use crate::common::{ArcRuntime, Ledger, ledger, ledgers, stop, until};
 use devts::errors::InfoError;
 use devts::membership::{MembershipEvent, PeerEvent};
-use devts::sim::{Fault, World};
+use devts::sim::Fault;
 use devts::why::{Standing, What, WhyError};
 use devts::{Member, NodeHandle, NodeId};
+use devts_fixtures::with_world;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -206,10 +207,9 @@ async fn why_explains_members_that_left_and_unknown_nodes(runtime: ArcRuntime) {
 /// The restarted node has a new id, so no member ever reports the first node's failure to the guest.
 #[test]
 fn guest_joins_the_new_cluster_after_all_members_died() {
-    let world = World::new(1);
-    let [host, other] = ["host", "other"].map(|name| world.machine(name));
-    let address = format!("{}:4000", host.ip());
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let [host, other] = ["host", "other"].map(|name| world.machine(name));
+        let address = format!("{}:4000", host.ip());
         let first = devts::join((), Worker).runtime(host.clone()).bind(&address).await.unwrap();
         let guest = devts::join(&*address, Worker).guest().runtime(other).await.unwrap();
         let members = || {
@@ -228,5 +228,4 @@ fn guest_joins_the_new_cluster_after_all_members_died() {
         world.sleep(Duration::from_secs(30)).await;
         assert_eq!(members(), [second.id()]);
     });
-    outcome.unwrap();
 }

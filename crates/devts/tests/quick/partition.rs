@@ -5,8 +5,9 @@ use crate::common::gate::gate;
 use crate::common::{ArcRuntime, Ledger, Note, Page, ledger, life, until};
 use devts::errors::RequestError;
 use devts::handlers::Gap;
-use devts::sim::{Fault, MachineId, SimCluster, World};
+use devts::sim::{Fault, MachineId, SimCluster};
 use devts::{Config, Context, Node, NodeHandle, NodeId};
+use devts_fixtures::{Operate, with_world};
 use futures_util::future::{Either, join, join_all, select};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -297,13 +298,12 @@ async fn count(node: &NodeHandle<Totals>) -> u64 {
 #[ignore = "slow"]
 fn merged_states_count_each_event_once() {
     for seed in crate::common::seeds() {
-        let world = World::new(seed);
-        let cluster =
-            SimCluster::new(&world, 3, |place| devts::join(place.seeds(), Totals::default()).config(quick()));
-        let outcome = world.block_on(async {
-            (0..3).for_each(|node| cluster.start(node).unwrap());
-            world.sleep(Duration::from_secs(5)).await;
-            let nodes = [0, 1, 2].map(|node| cluster.node(node).expect("the node has started"));
+        with_world(seed, async |world| {
+            let cluster = SimCluster::new(world, 3, |place| {
+                devts::join(place.seeds(), Totals::default()).config(quick())
+            });
+            cluster.start_together(0..3, Duration::from_secs(5)).await;
+            let nodes = [0, 1, 2].map(|node| cluster.handle(node));
             cluster.apply(&Fault::partition(MachineId(0), MachineId(1))).unwrap();
             cluster.apply(&Fault::partition(MachineId(0), MachineId(2))).unwrap();
             cluster.apply(&Fault::partition(MachineId(1), MachineId(2))).unwrap();
@@ -326,6 +326,5 @@ fn merged_states_count_each_event_once() {
                 assert_eq!(totals, counted, "random seed {seed}");
             }
         });
-        outcome.unwrap();
     }
 }

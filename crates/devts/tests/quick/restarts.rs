@@ -1,10 +1,11 @@
 //! Tests persistent nodes that start one by one after a full outage, or that return after their peers have
 //! reported their events as gaps. Runs in virtual time.
 
-use crate::common::bookkeeping::{Ledger, SEEDS, book, lines, stop};
+use crate::common::bookkeeping::{Ledger, SEEDS, assert_lines, book, lines, stop};
 use crate::common::workers::{Worker, later_worker, worker};
 use devts::sim::{Fault, MachineId, Nodes, SimCluster, World};
 use devts::{Context, Event, Node, NodeHandle};
+use devts_fixtures::{Operate, SECOND, with_world};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -13,8 +14,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::task::Poll;
 use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 /// Creates three nodes that bootstrap a cluster together.
 fn ledgers(world: &World) -> SimCluster<Ledger> {
@@ -25,9 +24,8 @@ fn ledgers(world: &World) -> SimCluster<Ledger> {
 #[test]
 fn node_can_restart_immediately_after_it_stopped() {
     for seed in crate::common::seeds() {
-        let world = World::new(seed);
-        let cluster = SimCluster::new(&world, 1, |_| devts::join((), Worker));
-        let outcome = world.block_on(async {
+        with_world(seed, async |world| {
+            let cluster = SimCluster::new(world, 1, |_| devts::join((), Worker));
             cluster.start(0).unwrap();
             for _ in 0..3 {
                 world.sleep(SECOND).await;
@@ -37,20 +35,17 @@ fn node_can_restart_immediately_after_it_stopped() {
                 cluster.start(0).unwrap();
             }
         });
-        outcome.unwrap();
     }
 }
 
 #[test]
 fn a_node_with_data_joins_through_a_node_of_another_kind() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 3, |_| {
-        devts::join("worker:4000", Ledger::default()).expect(3).data("ledger")
-    });
-    let outcome = world.block_on(async {
-        let _worker = worker(&world).await;
-        (0..3).for_each(|node| cluster.start(node).unwrap());
-        world.sleep(20 * SECOND).await;
+    with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 3, |_| {
+            devts::join("worker:4000", Ledger::default()).expect(3).data("ledger")
+        });
+        let _worker = worker(world).await;
+        cluster.start_together(0..3, 20 * SECOND).await;
         book(&cluster, 0, 0..3).await;
         world.sleep(SECOND).await;
         stop(&cluster, 1).await;
@@ -58,19 +53,13 @@ fn a_node_with_data_joins_through_a_node_of_another_kind() {
         world.sleep(SECOND).await;
         stop(&cluster, 2).await;
         stop(&cluster, 0).await;
-        cluster.start(1).unwrap();
-        world.sleep(15 * SECOND).await;
+        cluster.start_and_wait(1, 15 * SECOND).await;
         assert_eq!(lines(&cluster, 1).await, (0..6).collect(), "the other node holds the later events");
         stop(&cluster, 1).await;
-        cluster.start(1).unwrap();
-        world.sleep(SECOND).await;
-        cluster.start(0).unwrap();
-        world.sleep(15 * SECOND).await;
-        for node in 0..2 {
-            assert_eq!(lines(&cluster, node).await, (0..6).collect(), "n{}", node + 1);
-        }
+        cluster.start_and_wait(1, SECOND).await;
+        cluster.start_and_wait(0, 15 * SECOND).await;
+        assert_lines(&cluster, 0..2, 0..6).await;
     });
-    outcome.unwrap();
 }
 
 #[test]
@@ -78,41 +67,29 @@ fn a_node_with_data_joins_through_a_node_of_another_kind() {
 fn snapshot_does_not_overwrite_events_received_during_the_transfer() {
     // The third node joins while the first is waiting for the second's snapshot.
     for delay in (5000..5700).step_by(50) {
-        let world = World::new(delay);
-        let cluster = ledgers(&world);
-        let outcome = world.block_on(async {
-            (0..3).for_each(|node| cluster.start(node).unwrap());
-            world.sleep(5 * SECOND).await;
+        with_world(delay, async |world| {
+            let cluster = ledgers(world);
+            cluster.start_together(0..3, 5 * SECOND).await;
             stop(&cluster, 0).await;
             book(&cluster, 1, 0..10).await;
             world.sleep(SECOND).await;
             stop(&cluster, 2).await;
-            cluster.start(2).unwrap();
-            world.sleep(5 * SECOND).await;
+            cluster.start_and_wait(2, 5 * SECOND).await;
             stop(&cluster, 1).await;
             // The second node's events are no longer in any log, and the third node's events exist only on
             // its own disk.
             book(&cluster, 2, 10..20).await;
             cluster.apply(&Fault::power_off(MachineId(2))).unwrap();
-            let slow = Fault::Slow {
-                from: MachineId(1).into(),
-                to: Nodes::from(MachineId(1)).others(3),
-                both: true,
-                latency: Duration::from_millis(300),
-                jitter: Duration::ZERO,
-                rate: None,
-            };
+            let slow =
+                Fault::slow(MachineId(1), Nodes::from(MachineId(1)).others(3), Duration::from_millis(300));
             cluster.apply(&slow).unwrap();
             cluster.start(0).unwrap();
-            cluster.start(1).unwrap();
-            world.sleep(Duration::from_millis(delay)).await;
-            cluster.start(2).unwrap();
-            world.sleep(30 * SECOND).await;
+            cluster.start_and_wait(1, Duration::from_millis(delay)).await;
+            cluster.start_and_wait(2, 30 * SECOND).await;
             for node in 0..3 {
                 assert_eq!(lines(&cluster, node).await, (0..20).collect(), "n{}, {delay} ms", node + 1);
             }
         });
-        outcome.unwrap();
     }
 }
 
@@ -217,11 +194,9 @@ fn log_replay_does_not_starve_other_tasks() {
         let _worker = worker(&world).await;
         cluster.start(0).unwrap();
         world.sleep(3 * SECOND).await; // the initial checkpoint is written, without any notes
-        note(&cluster.node(0).expect("the node has started"), 0..500).await;
+        note(&cluster.handle(0), 0..500).await;
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
-        cluster.start(0).unwrap();
-        world.sleep(SECOND).await;
-        let node = cluster.node(0).expect("the node has started");
+        let node = cluster.joined_after(0, SECOND).await;
         assert_eq!(node.with(|diary, _| diary.notes.len()).await.unwrap(), 500);
     });
     outcome.unwrap();
@@ -231,22 +206,19 @@ fn log_replay_does_not_starve_other_tasks() {
 
 #[test]
 fn busy_returning_donor_does_not_delay_the_turns_of_its_peers() {
-    let world = World::new(1);
-    let (cluster, probe) = diaries(&world, 2);
-    let outcome = world.block_on(async {
-        let worker = worker(&world).await;
-        let node = |node| cluster.node(node).expect("the node has started");
+    with_world(1, async |world| {
+        let (cluster, probe) = diaries(world, 2);
+        let worker = worker(world).await;
+        let node = |node| cluster.handle(node);
         let notes = async |other| node(other).with(|diary, _| diary.notes.len()).await.unwrap();
-        (0..2).for_each(|node| cluster.start(node).unwrap());
-        world.sleep(5 * SECOND).await;
+        cluster.start_together(0..2, 5 * SECOND).await;
         node(0).stop().await.unwrap();
         note(&node(1), 0..50).await;
         node(1).stop().await.unwrap();
         // The later worker knows that the events exist, but no running node has them in its history or state.
-        let _later = later_worker(&world, &worker).await;
+        let _later = later_worker(world, &worker).await;
         worker.stop().await.unwrap();
-        cluster.start(0).unwrap();
-        world.sleep(20 * SECOND).await;
+        cluster.start_and_wait(0, 20 * SECOND).await;
         assert_eq!(notes(0).await, 0);
         probe.thinks.store(true, Relaxed);
         cluster.start(1).unwrap();
@@ -260,35 +232,30 @@ fn busy_returning_donor_does_not_delay_the_turns_of_its_peers() {
         world.sleep(30 * SECOND).await;
         assert_eq!([notes(0).await, notes(1).await], [50; 2]);
     });
-    outcome.unwrap();
 }
 
 /// Two nodes return with events that exist only on their disks. One of them is busy in a long turn, so its
 /// snapshot arrives later.
 #[test]
 fn a_merged_state_survives_a_crash_while_another_returned_member_is_busy() {
-    let world = World::new(1);
-    let (cluster, probe) = diaries(&world, 3);
-    let outcome = world.block_on(async {
-        let worker = worker(&world).await;
-        let node = |node| cluster.node(node).expect("the node has started");
+    with_world(1, async |world| {
+        let (cluster, probe) = diaries(world, 3);
+        let worker = worker(world).await;
+        let node = |node| cluster.handle(node);
         let notes = async || node(0).with(|diary, _| diary.notes.clone()).await.unwrap();
-        (0..3).for_each(|node| cluster.start(node).unwrap());
-        world.sleep(5 * SECOND).await;
+        cluster.start_together(0..3, 5 * SECOND).await;
         node(0).stop().await.unwrap();
         for (writer, lines) in [(1, 0..50), (2, 50..60)] {
             note(&node(writer), lines).await;
             node(writer).stop().await.unwrap();
         }
-        let later = later_worker(&world, &worker).await;
+        let later = later_worker(world, &worker).await;
         worker.stop().await.unwrap();
-        cluster.start(0).unwrap();
-        world.sleep(20 * SECOND).await;
+        cluster.start_and_wait(0, 20 * SECOND).await;
         assert_eq!(notes().await, BTreeSet::new());
         for (returned, thinks) in [(2, true), (1, false)] {
             probe.thinks.store(thinks, Relaxed);
-            cluster.start(returned).unwrap();
-            world.sleep(3 * SECOND).await;
+            cluster.start_and_wait(returned, 3 * SECOND).await;
         }
         world.sleep(30 * SECOND).await;
         later.emit(Noted(100)).await.unwrap();
@@ -296,40 +263,32 @@ fn a_merged_state_survives_a_crash_while_another_returned_member_is_busy() {
         let all = (0..50).chain([100]).collect();
         assert_eq!(notes().await, all, "one donor has sent its snapshot");
         (0..3).for_each(|node| cluster.apply(&Fault::kill(MachineId(node))).unwrap());
-        cluster.start(0).unwrap();
-        world.sleep(20 * SECOND).await;
+        cluster.start_and_wait(0, 20 * SECOND).await;
         assert_eq!(notes().await, all);
     });
-    outcome.unwrap();
 }
 
 /// The emitter itself never returns.
 #[test]
 fn restart_closes_a_gap_once_a_member_with_the_events_has_returned() {
-    let world = World::new(1);
-    let (cluster, _) = diaries(&world, 3);
-    let outcome = world.block_on(async {
-        let worker = worker(&world).await;
-        let node = |node| cluster.node(node).expect("the node has started");
+    with_world(1, async |world| {
+        let (cluster, _) = diaries(world, 3);
+        let worker = worker(world).await;
+        let node = |node| cluster.handle(node);
         let notes = async |other| node(other).with(|diary, _| diary.notes.len()).await.unwrap();
-        (0..3).for_each(|node| cluster.start(node).unwrap());
-        world.sleep(5 * SECOND).await;
+        cluster.start_together(0..3, 5 * SECOND).await;
         node(0).stop().await.unwrap();
         note(&node(1), 0..50).await;
         world.sleep(SECOND).await;
         node(1).stop().await.unwrap();
         node(2).stop().await.unwrap();
-        let _later = later_worker(&world, &worker).await;
+        let _later = later_worker(world, &worker).await;
         worker.stop().await.unwrap();
-        cluster.start(0).unwrap();
-        world.sleep(20 * SECOND).await;
+        cluster.start_and_wait(0, 20 * SECOND).await;
         assert_eq!(notes(0).await, 0);
-        cluster.start(2).unwrap();
-        world.sleep(5 * SECOND).await;
+        cluster.start_and_wait(2, 5 * SECOND).await;
         node(0).stop().await.unwrap();
-        cluster.start(0).unwrap();
-        world.sleep(5 * SECOND).await;
+        cluster.start_and_wait(0, 5 * SECOND).await;
         assert_eq!([notes(0).await, notes(2).await], [50; 2]);
     });
-    outcome.unwrap();
 }

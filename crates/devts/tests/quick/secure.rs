@@ -6,6 +6,7 @@ use devts::NodeHandle;
 use devts::errors::{JoinError, Refusal};
 use devts::security::{Keyring, NoSecurity};
 use devts::sim::{SimCluster, World};
+use devts_fixtures::{Operate, with_world};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -152,15 +153,11 @@ fn key_file_is_reloaded_at_run_time() {
     let path = std::env::temp_dir().join(format!("devts-cluster-keys-{}", std::process::id()));
     let file = path.clone();
     std::fs::write(&path, key(1)).unwrap();
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 3, move |place| {
-        devts::join(place.seeds(), Ledger::default()).security(Keyring::from_file(&file).unwrap())
-    });
-    let members = world.block_on(async {
-        for node in 0..2 {
-            cluster.start(node).unwrap();
-            world.sleep(Duration::from_secs(5)).await;
-        }
+    let members = with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 3, move |place| {
+            devts::join(place.seeds(), Ledger::default()).security(Keyring::from_file(&file).unwrap())
+        });
+        cluster.start_in_turn(0..2, Duration::from_secs(5)).await;
         for keys in [[key(1), key(2)].join("\r\n"), key(2)] {
             std::fs::write(&path, keys).unwrap();
             world.sleep(Duration::from_secs(61)).await;
@@ -170,5 +167,5 @@ fn key_file_is_reloaded_at_run_time() {
         cluster.running().iter().map(|node| node.view().len()).collect::<Vec<_>>()
     });
     std::fs::remove_file(&path).unwrap();
-    assert_eq!(members.unwrap(), [3, 3, 3]);
+    assert_eq!(members, [3, 3, 3]);
 }

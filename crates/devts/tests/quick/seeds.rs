@@ -4,14 +4,13 @@
 use crate::common::{ArcRuntime, ledger, stop, until};
 use devts::errors::JoinError;
 use devts::rt::{BoxFuture, Listener, Stream, Transport};
+use devts_fixtures::{SECOND, forward};
 use devts_sim::{Mode, Settings, World};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 /// Creates a world with two machines, in which a DNS lookup takes `lookup`.
 fn world(lookup: Duration) -> (World, [ArcRuntime; 2]) {
@@ -22,24 +21,29 @@ fn world(lookup: Duration) -> (World, [ArcRuntime; 2]) {
     (world, machines)
 }
 
+/// Runs a test in such a [`world`].
+fn with_dns(lookup: Duration, test: impl AsyncFnOnce(&World, [ArcRuntime; 2])) {
+    let (world, machines) = world(lookup);
+    world.block_on(test(&world, machines)).unwrap();
+}
+
 fn ip(last: u8) -> IpAddr {
     IpAddr::from([127, 0, 0, last])
 }
 
 #[test]
 fn seed_addresses_are_accepted_in_all_common_forms() {
-    let (world, [one, other]) = world(Duration::ZERO);
-    let table = [
-        "nobody:7000,n1:7000",
-        " n1:7000\r\n",
-        "nobody:7000; n1:7000",
-        "nobody:7000 n1:7000",
-        "\"n1:7000\"",
-        "tcp://n1:7000",
-        "N1:7000",
-        "[::ffff:127.0.0.1]:7000,n1:7000",
-    ];
-    let outcome = world.block_on(async {
+    with_dns(Duration::ZERO, async |_, [one, other]| {
+        let table = [
+            "nobody:7000,n1:7000",
+            " n1:7000\r\n",
+            "nobody:7000; n1:7000",
+            "nobody:7000 n1:7000",
+            "\"n1:7000\"",
+            "tcp://n1:7000",
+            "N1:7000",
+            "[::ffff:127.0.0.1]:7000,n1:7000",
+        ];
         let first = ledger(&one, ()).bind("127.0.0.1:7000").await.unwrap();
         for text in table {
             let joined = ledger(&other, text).bind("127.0.0.2:7000").must_join().timeout(5 * SECOND).await;
@@ -69,27 +73,23 @@ fn seed_addresses_are_accepted_in_all_common_forms() {
         }
         stop([first]).await;
     });
-    outcome.unwrap();
 }
 
 /// Models a resolver whose first name server is down, so that it falls back to the second after 5 s.
 #[test]
 fn slow_dns_does_not_prevent_a_join() {
-    let (world, [one, other]) = world(5 * SECOND);
-    let outcome = world.block_on(async {
+    with_dns(5 * SECOND, async |world, [one, other]| {
         let first = ledger(&one, ()).bind("127.0.0.1:7000").await.unwrap();
         let second = ledger(&other, "n1:7000").bind("127.0.0.2:7000").await.unwrap();
         assert_eq!(second.view().len(), 2, "the node must join instead of founding a cluster");
         assert!(world.now() < 6 * SECOND);
         stop([second, first]).await;
     });
-    outcome.unwrap();
 }
 
 #[test]
 fn two_founders_with_slow_dns_merge_within_ten_seconds() {
-    let (world, [one, other]) = world(5 * SECOND);
-    let outcome = world.block_on(async {
+    with_dns(5 * SECOND, async |world, [one, other]| {
         let first = ledger(&one, "n2:7000").bind("127.0.0.1:7000").into_future();
         let second = ledger(&other, "n1:7000").bind("127.0.0.2:7000").into_future();
         let (first, second) = futures_util::future::join(first, second).await;
@@ -100,7 +100,6 @@ fn two_founders_with_slow_dns_merge_within_ten_seconds() {
         assert!(world.now() < 10 * SECOND, "{:?}", world.now());
         stop(nodes).await;
     });
-    outcome.unwrap();
 }
 
 /// While pods are starting, the resolver immediately responds that their names do not exist.
@@ -166,9 +165,8 @@ fn must_join_error_reports_seeds_that_are_still_joining() {
 
 #[test]
 fn last_known_seed_addresses_are_dialled_while_dns_fails() {
-    let (world, [one, other]) = world(Duration::ZERO);
-    world.set_name("seed", vec![ip(1)]);
-    let outcome = world.block_on(async {
+    with_dns(Duration::ZERO, async |world, [one, other]| {
+        world.set_name("seed", vec![ip(1)]);
         let second = ledger(&other, "seed:7000").bind("127.0.0.2:7000").await.unwrap();
         world.set_name("seed", Vec::new());
         world.sleep(30 * SECOND).await;
@@ -176,15 +174,13 @@ fn last_known_seed_addresses_are_dialled_while_dns_fails() {
         until(&one, async || first.view().len() == 2).await;
         stop([second, first]).await;
     });
-    outcome.unwrap();
 }
 
 /// Without `must_join`, the node founds its own cluster after 10 s. The clusters merge once the name
 /// resolves.
 #[test]
 fn clusters_merge_once_a_slow_seed_name_resolves() {
-    let (world, [one, other]) = world(25 * SECOND);
-    let outcome = world.block_on(async {
+    with_dns(25 * SECOND, async |world, [one, other]| {
         let first = ledger(&one, ()).bind("127.0.0.1:7000").await.unwrap();
         let second = ledger(&other, "n1:7000").bind("127.0.0.2:7000").await.unwrap();
         assert!((second.view().len(), world.now() < 11 * SECOND) == (1, true), "{:?}", world.now());
@@ -192,7 +188,6 @@ fn clusters_merge_once_a_slow_seed_name_resolves() {
         assert!(world.now() < 31 * SECOND, "{:?}", world.now());
         stop([second, first]).await;
     });
-    outcome.unwrap();
 }
 
 /// Accepts connections and closes them immediately, like a proxy without a backend.
@@ -220,15 +215,13 @@ fn silent(runtime: &ArcRuntime, port: u16, delay: Duration) {
 
 #[test]
 fn silent_services_at_seed_addresses_do_not_prevent_a_start() {
-    let (world, [one, other]) = world(Duration::ZERO);
-    let outcome = world.block_on(async {
+    with_dns(Duration::ZERO, async |world, [one, other]| {
         silent(&one, 9, Duration::ZERO);
         silent(&one, 10, 2 * SECOND);
         let node = ledger(&other, "n1:9,n1:10").bind("127.0.0.2:7000").await.unwrap();
         assert!(world.now() < 6 * SECOND, "{:?}", world.now());
         node.stop().await.unwrap();
     });
-    outcome.unwrap();
 }
 
 #[test]
@@ -263,8 +256,7 @@ fn advertised_name_that_never_resolves_fails_at_the_join_timeout() {
 #[test]
 fn foreign_node_behind_a_seed_name_does_not_prevent_a_join() {
     for must_join in [false, true] {
-        let (world, [one, other]) = world(Duration::ZERO);
-        let outcome = world.block_on(async {
+        with_dns(Duration::ZERO, async |world, [one, other]| {
             let stranger = ledger(&one, ()).bind("127.0.0.1:7000").cluster("other").await.unwrap();
             let member = ledger(&other, ()).bind("127.0.0.2:7000").await.unwrap();
             world.set_name("all", vec![ip(1), ip(2)]);
@@ -273,7 +265,6 @@ fn foreign_node_behind_a_seed_name_does_not_prevent_a_join() {
             assert_eq!(joined.view().len(), 2);
             stop([joined, member, stranger]).await;
         });
-        outcome.unwrap();
     }
 }
 
@@ -281,8 +272,7 @@ fn foreign_node_behind_a_seed_name_does_not_prevent_a_join() {
 #[test]
 fn a_broken_service_behind_a_seed_name_does_not_prevent_a_join() {
     for is_silent in [false, true] {
-        let (world, [one, other]) = world(Duration::ZERO);
-        let outcome = world.block_on(async {
+        with_dns(Duration::ZERO, async |world, [one, other]| {
             match is_silent {
                 true => silent(&one, 7000, Duration::ZERO),
                 false => closing(&one, 7000),
@@ -293,15 +283,13 @@ fn a_broken_service_behind_a_seed_name_does_not_prevent_a_join() {
             assert_eq!(joined.view().len(), 2, "the node must not found a cluster, silent: {is_silent}");
             stop([joined, member]).await;
         });
-        outcome.unwrap();
     }
 }
 
 /// The seed name resolves to a node that is down, a node that is still joining, and a member.
 #[test]
 fn another_joiner_behind_a_seed_name_does_not_prevent_a_join() {
-    let (world, [one, other]) = world(Duration::ZERO);
-    let outcome = world.block_on(async {
+    with_dns(Duration::ZERO, async |world, [one, other]| {
         let member = ledger(&other, ()).bind("127.0.0.2:7000").await.unwrap();
         world.set_name("all", [9, 1, 2].map(ip).into());
         let waiting = ledger(&one, "127.0.0.9:7000").bind("127.0.0.1:7000").must_join();
@@ -315,7 +303,6 @@ fn another_joiner_behind_a_seed_name_does_not_prevent_a_join() {
             futures_util::future::join(waiting.timeout(10 * SECOND).into_future(), joining).await;
         stop([joined, member, waited.unwrap()]).await;
     });
-    outcome.unwrap();
 }
 
 /// A transport with a round-robin load balancer at `address`.
@@ -328,9 +315,7 @@ struct Balanced {
 }
 
 impl Transport for Balanced {
-    fn listen(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Listener>>> {
-        self.transport.listen(address)
-    }
+    forward!(transport: listen, resolve);
 
     fn connect(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Stream>>> {
         if address != self.address {
@@ -339,17 +324,12 @@ impl Transport for Balanced {
         let dial = self.dials.fetch_add(1, Ordering::Relaxed);
         self.transport.connect(self.to[dial % self.to.len()])
     }
-
-    fn resolve(&self, name: String) -> BoxFuture<io::Result<Vec<SocketAddr>>> {
-        self.transport.resolve(name)
-    }
 }
 
 /// The load balancer routes the first connection to a node that is still joining, and the second to a member.
 #[test]
 fn another_joiner_behind_a_load_balancer_does_not_prevent_a_join() {
-    let (world, [one, other]) = world(Duration::ZERO);
-    let outcome = world.block_on(async {
+    with_dns(Duration::ZERO, async |world, [one, other]| {
         let member = ledger(&other, ()).bind("127.0.0.2:7000").await.unwrap();
         let waiting = ledger(&one, "127.0.0.9:7000").bind("127.0.0.1:7000").must_join();
         let joining = async {
@@ -369,7 +349,6 @@ fn another_joiner_behind_a_load_balancer_does_not_prevent_a_join() {
             futures_util::future::join(waiting.timeout(10 * SECOND).into_future(), joining).await;
         stop([joined, member, waited.unwrap()]).await;
     });
-    outcome.unwrap();
 }
 
 #[test]
@@ -386,16 +365,14 @@ fn an_undialable_address_is_not_advertised() {
 /// Packets to the first three addresses of the name are dropped.
 #[test]
 fn blackholed_seed_addresses_do_not_prevent_a_join() {
-    let (world, [one, other]) = world(Duration::ZERO);
-    world.set_name("all", [11, 12, 13, 1].map(ip).into());
-    let outcome = world.block_on(async {
+    with_dns(Duration::ZERO, async |world, [one, other]| {
+        world.set_name("all", [11, 12, 13, 1].map(ip).into());
         let first = ledger(&one, ()).bind("127.0.0.1:7000").await.unwrap();
         let begun = world.now();
         let second = ledger(&other, "all:7000").bind("127.0.0.2:7000").must_join().await.unwrap();
         assert!(world.now() - begun < SECOND, "{:?}", world.now() - begun);
         stop([second, first]).await;
     });
-    outcome.unwrap();
 }
 
 #[test]
@@ -406,8 +383,7 @@ fn an_unreachable_advertised_address_is_reported() {
         ("n1:7000", "127.0.0.1:7000", "another node is there"),
     ];
     for (advertise, address, why) in table {
-        let (world, [one, other]) = world(Duration::ZERO);
-        let outcome = world.block_on(async {
+        with_dns(Duration::ZERO, async |_, [one, other]| {
             let first = ledger(&one, ()).bind("127.0.0.1:7000").await.unwrap();
             let joining = || ledger(&other, "n1:7000").bind("127.0.0.2:7000").advertise(advertise);
             let error = joining().must_join().await.unwrap_err();
@@ -419,7 +395,6 @@ fn an_unreachable_advertised_address_is_reported() {
             assert_eq!(second.view().len(), 2, "without `must_join` the node joins");
             stop([second, first]).await;
         });
-        outcome.unwrap();
     }
 }
 
@@ -428,24 +403,17 @@ fn an_unreachable_advertised_address_is_reported() {
 struct NoDials(Arc<dyn Transport>);
 
 impl Transport for NoDials {
-    fn listen(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Listener>>> {
-        self.0.listen(address)
-    }
+    forward!(0: listen, resolve);
 
     fn connect(&self, _: SocketAddr) -> BoxFuture<io::Result<Box<dyn Stream>>> {
         Box::pin(async { Err(io::ErrorKind::ConnectionRefused.into()) })
-    }
-
-    fn resolve(&self, name: String) -> BoxFuture<io::Result<Vec<SocketAddr>>> {
-        self.0.resolve(name)
     }
 }
 
 /// A node behind NAT can dial the members, but they cannot dial it.
 #[test]
 fn reachability_is_only_required_for_an_explicitly_advertised_address() {
-    let (world, [one, other]) = world(Duration::ZERO);
-    let outcome = world.block_on(async {
+    with_dns(Duration::ZERO, async |_, [one, other]| {
         let transport = NoDials(one.transport());
         let first = ledger(&one, ()).bind("127.0.0.1:7000").transport(transport).await.unwrap();
         let joining = || ledger(&other, "n1:7000").bind("127.0.0.2:7000").must_join();
@@ -456,16 +424,14 @@ fn reachability_is_only_required_for_an_explicitly_advertised_address() {
         assert_eq!(second.view().len(), 2);
         stop([second, first]).await;
     });
-    outcome.unwrap();
 }
 
 /// Three hosts were replaced one by one, and the DNS names of the last two still point to the old addresses.
 #[test]
 fn members_with_stale_dns_names_stay_connected_when_the_third_leaves() {
-    let (world, [one, two]) = world(Duration::ZERO);
-    let three = Arc::new(world.machine("n3")) as ArcRuntime;
-    ["two", "three"].into_iter().for_each(|name| world.set_name(name, vec![ip(9)]));
-    let outcome = world.block_on(async {
+    with_dns(Duration::ZERO, async |world, [one, two]| {
+        let three = Arc::new(world.machine("n3")) as ArcRuntime;
+        ["two", "three"].into_iter().for_each(|name| world.set_name(name, vec![ip(9)]));
         let first = ledger(&one, ()).bind("127.0.0.1:7000").await.unwrap();
         let second = ledger(&two, "n1:7000").bind("127.0.0.2:7000").advertise("two:7000").await.unwrap();
         let third = ledger(&three, "n1:7000").bind("127.0.0.3:7000").advertise("three:7000").await.unwrap();
@@ -486,5 +452,4 @@ fn members_with_stale_dns_names_stay_connected_when_the_third_leaves() {
         }
         stop([second, third]).await;
     });
-    outcome.unwrap();
 }

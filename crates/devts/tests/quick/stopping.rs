@@ -6,6 +6,7 @@ use devts::errors::{RequestError, SendError, StopError, TurnError};
 use devts::handlers::{Deferred, Reply};
 use devts::rt::{BoxFuture, Runtime, Transport};
 use devts::{Config, Context, Event, Node, NodeHandle, NodeId};
+use devts_fixtures::forward;
 use futures_util::future::{join, join_all, join3};
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
@@ -333,6 +334,8 @@ impl Drop for Counted {
 }
 
 impl Runtime for Counting {
+    forward!(runtime: sleep, now, wall, blocking, fill_random, transport);
+
     fn name(&self) -> &'static str {
         "counting"
     }
@@ -343,24 +346,6 @@ impl Runtime for Counting {
             let _counted = counted;
             future.await;
         }));
-    }
-    fn sleep(&self, duration: Duration) -> BoxFuture<()> {
-        self.runtime.sleep(duration)
-    }
-    fn now(&self) -> Duration {
-        self.runtime.now()
-    }
-    fn wall(&self) -> Duration {
-        self.runtime.wall()
-    }
-    fn blocking(&self, work: Box<dyn FnOnce() + Send + 'static>) -> BoxFuture<()> {
-        self.runtime.blocking(work)
-    }
-    fn fill_random(&self, buffer: &mut [u8]) -> std::io::Result<()> {
-        self.runtime.fill_random(buffer)
-    }
-    fn transport(&self) -> Arc<dyn Transport> {
-        self.runtime.transport()
     }
 }
 

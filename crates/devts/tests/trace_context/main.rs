@@ -3,8 +3,6 @@
 //!
 //! The propagator is global, so these tests are a separate binary.
 
-#![allow(clippy::disallowed_types, reason = "OpenTelemetry writes headers into a `HashMap`")]
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
-mod harness;
 mod turns;

@@ -1,9 +1,10 @@
 //! Tests that trace context follows messages between nodes and work within a node.
 
-use crate::harness::{Filter, INFO, SECOND, http_request, is_in, simulate, turns};
 use devts::handlers::{Deferred, Reply};
 use devts::rt::Runtime;
 use devts::{Context, Event, Node, NodeHandle, Result};
+use devts_fixtures::SECOND;
+use devts_fixtures::traces::{Filter, INFO, http_request, is_in, simulate, turns};
 use opentelemetry_sdk::trace::SpanData;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

@@ -2,6 +2,7 @@
 
 use crate::process::{Process, Runtime, free_port};
 use devts::sim::{Faults, Run, Sim, seeds};
+use devts_fixtures::store::recovery;
 use devts_harness::Directory;
 use devts_nodes::store::{Check, Store, StoreHandle};
 use std::path::Path;
@@ -9,9 +10,6 @@ use std::time::Duration;
 
 #[path = "../../../../../examples/bank/machine.rs"]
 mod machine;
-#[path = "../../../../devts-store/tests/common/recovery.rs"]
-#[expect(dead_code, reason = "the other functions are for the tests of the store")]
-mod recovery;
 
 use machine::{Bank, Order};
 

@@ -1,7 +1,7 @@
 //! How many failures a store survives as a service grows and shrinks, and how it reports a shortfall.
 
-use super::fleet::{Instance, SECOND, Settings, voters, with_fleet};
-use crate::logs;
+use super::fleet::{Instance, Settings, voters, with_fleet};
+use devts_fixtures::{SECOND, logs};
 
 const ONE: Settings = Settings { expect: 1, may_bootstrap: true };
 const WARNING: &str = "the store is less available than intended";

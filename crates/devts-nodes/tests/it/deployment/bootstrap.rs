@@ -1,7 +1,7 @@
 //! The first start of a store, and the guard against an unintended one.
 
-use super::fleet::{SECOND, Settings, voters, with_fleet};
-use crate::logs;
+use super::fleet::{Settings, voters, with_fleet};
+use devts_fixtures::{SECOND, from_seeds, logs};
 use futures_util::future::join_all;
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ const GUARDED: Settings = Settings { expect: 3, may_bootstrap: false };
 #[test]
 #[ignore = "slow"]
 fn more_instances_than_expected_form_one_store() {
-    crate::from_seeds::from_seeds("cargo test -p devts-nodes --test it form_one_store", |seed| {
+    from_seeds("cargo test -p devts-nodes --test it form_one_store", |seed| {
         with_fleet(seed, async |fleet| {
             let count = 3 + seed as usize % 7;
             let spread = [1, 100, 500, 3000][seed as usize % 4];

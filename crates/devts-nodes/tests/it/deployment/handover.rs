@@ -1,7 +1,8 @@
 //! A stop either keeps the quorum of the store or fails, unless the whole cluster is being shut down.
 
-use super::fleet::{Fleet, Instance, SECOND, Settings, with_fleet};
+use super::fleet::{Fleet, Instance, Settings, with_fleet};
 use devts::sim::Fault;
+use devts_fixtures::{SECOND, logs, slow_one_way};
 use futures_util::future::{join, join_all, select};
 use std::pin::pin;
 use std::time::Duration;
@@ -156,7 +157,7 @@ fn stop_soon_after_that_of_another_voter_warns() {
     with_fleet(9, async |fleet| {
         for (instance, warnings) in fleet.deploy(3, Settings::THREE).await.iter().zip([0, 1, 1]) {
             fleet.terminate(instance, KUBERNETES).await;
-            assert_eq!(crate::logs::count("remaining instances have no quorum"), warnings);
+            assert_eq!(logs::count("remaining instances have no quorum"), warnings);
         }
         Ok(())
     });
@@ -192,14 +193,12 @@ fn replacement_does_not_serve_during_a_long_transfer() {
         fleet.terminate_all(&founders, KUBERNETES).await;
         running[0].services.store().put("key", vec![7; 900_000]).await?;
         let machine = fleet.new_machine();
-        fleet.world.apply(&Fault::Slow {
-            from: running.iter().map(|instance| instance.machine.id()).collect(),
-            to: machine.id().into(),
-            both: false,
-            latency: Duration::ZERO,
-            jitter: Duration::ZERO,
-            rate: Some(15_000),
-        })?;
+        fleet.world.apply(&slow_one_way(
+            running.iter().map(|instance| instance.machine.id()).collect::<Vec<_>>(),
+            machine.id(),
+            Duration::ZERO,
+            Some(15_000),
+        ))?;
         let new = fleet.start_on(machine, Settings::THREE).await;
         assert!(fleet.throughout(50 * SECOND, || new.process.can_serve().is_err()).await);
         assert!(fleet.within(100 * SECOND, || new.process.ready().is_ok()).await);

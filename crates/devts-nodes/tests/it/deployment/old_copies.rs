@@ -1,9 +1,9 @@
 //! Volume snapshots in a service whose set of instances changes.
 
-use super::fleet::{Fleet, Instance, SECOND, Settings, with_fleet};
-use crate::logs;
+use super::fleet::{Fleet, Instance, Settings, with_fleet};
 use devts::Result;
 use devts::rt::Runtime;
+use devts_fixtures::{SECOND, logs};
 use devts_nodes::store::status;
 use futures_util::future::join_all;
 

@@ -1,8 +1,9 @@
 //! Replaces all instances by new ones with empty disks, while jobs are pushed and run.
 
-use super::fleet::{Fleet, Instance, SECOND, Settings, voters, with_fleet};
+use super::fleet::{Fleet, Instance, Settings, voters, with_fleet};
 use devts::rt::Runtime;
 use devts::sim::Shared;
+use devts_fixtures::SECOND;
 use futures_util::future::{Either, select};
 use std::collections::BTreeSet;
 use std::pin::pin;

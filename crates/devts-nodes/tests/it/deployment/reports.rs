@@ -1,16 +1,15 @@
 //! Situations in which users of similar systems have lost a quorum, data or jobs.
 
-use super::fleet::{Fleet, Instance, SECOND, Settings, voters, with_fleet};
-use crate::logs;
+use super::fleet::{Fleet, Instance, Settings, voters, with_fleet};
 use devts::Result;
 use devts::sim::{Fault, Machine, Shared};
+use devts_fixtures::disks::{Image, image_of, put_back};
+use devts_fixtures::{MILLISECOND, SECOND, logs, wait_while};
 use futures_util::future::{join, join_all};
 use std::fmt::Debug;
-use std::time::Duration;
 
 const ONE: Settings = Settings { expect: 1, may_bootstrap: true };
 const GUARDED: Settings = Settings { expect: 3, may_bootstrap: false };
-const MILLISECOND: Duration = Duration::from_millis(1);
 
 /// Runs every case on a platform of its own, and names all those for which `holds` is false or fails. The
 /// seed is the same, so cases that pick each instance in turn include the leader.
@@ -65,16 +64,10 @@ fn machines_of(instances: &[Instance]) -> Vec<Machine> {
 }
 
 /// Removes all files from a machine's disk, and returns them.
-fn take_files(machine: &Machine) -> Vec<(String, Vec<u8>)> {
-    let disk = machine.disk();
-    let take = |name: String| {
-        let file = disk.open(&name).unwrap();
-        let mut bytes = vec![0; file.len().unwrap() as usize];
-        file.read_exact_at(0, &mut bytes).unwrap();
-        disk.remove(&name).unwrap();
-        (name, bytes)
-    };
-    disk.list().into_iter().map(take).collect()
+fn take_files(machine: &Machine) -> Image {
+    let image = image_of(machine);
+    put_back(machine, &Image::new()).unwrap();
+    image
 }
 
 #[test]
@@ -281,9 +274,7 @@ fn only_voter_does_not_hand_its_vote_to_a_spare_that_has_just_vanished() {
 fn interrupt_first_start(keeps_disk: bool) {
     check([(0, 10), (1, 10), (2, 10), (0, 30)], async |fleet, (victim, delay)| {
         let mut instances = join_all([Settings::THREE; 3].map(|settings| fleet.start(settings))).await;
-        while logs::count("bootstrapping a new store") == 0 {
-            fleet.world.sleep(MILLISECOND).await;
-        }
+        wait_while(&fleet.world, MILLISECOND, || logs::count("bootstrapping a new store") == 0).await;
         fleet.world.sleep(delay * MILLISECOND).await;
         let lost = instances.remove(victim);
         fleet.kill(&lost);

@@ -1,9 +1,9 @@
 //! Scripts that connect to the queues of a running service as guests.
 
-use super::fleet::{Fleet, NAME, SECOND, Settings, with_fleet};
-use crate::logs;
+use super::fleet::{Fleet, NAME, Settings, with_fleet};
 use devts::sim::{Fault, Machine, Shared};
 use devts::{FeedItem, Node, Process};
+use devts_fixtures::{SECOND, logs};
 use devts_nodes::queue::{Queues, RemoteQueues};
 use devts_nodes::store::{RemoteStore, Store, status};
 use devts_nodes::{Kv, Services};

@@ -1,9 +1,10 @@
 //! What an instance does between the stop signal and its exit.
 
-use super::fleet::{Fleet, Instance, SECOND, Settings, with_fleet};
+use super::fleet::{Fleet, Instance, Settings, with_fleet};
 use devts::rt::Runtime;
 use devts::sim::{Fault, Shared};
 use devts::{Context, Node, Process};
+use devts_fixtures::SECOND;
 use devts_nodes::Services;
 use devts_nodes::streams::Streams;
 use futures_util::future::{Either, join, join_all, join4, select};

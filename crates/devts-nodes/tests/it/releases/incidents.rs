@@ -1,6 +1,6 @@
 //! Opens the data that unusual events have left behind. `incidents.rs` of the writer describes each event.
 
-use super::common::{DEADLINE, EVERY_MINUTE, SECOND};
+use super::common::{DEADLINE, EVERY_MINUTE};
 use super::standalone::{
     CHILDREN, Entries, POISON, long_note, start_kv, start_machine, start_notes, start_store,
 };
@@ -8,6 +8,7 @@ use super::{copy_to_disk, kept_id, name, run_lengths, samples};
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{Machine as Host, Shared, World};
+use devts_fixtures::{SECOND, try_with_world};
 use devts_nodes::backup::{Backup, Backups};
 use devts_nodes::queue::{Queues, QueuesHandle};
 use devts_nodes::store::StoreError;
@@ -28,13 +29,11 @@ fn for_each_sample_since(patch: u32, test: impl AsyncFn(&World, &Host, &Path) ->
     for sample in samples {
         eprintln!("checking the sample of {}", name(&sample));
         // With the writer's random seed, new processes would get the ids of those in the sample.
-        let world = World::new(2);
-        let check = async {
+        try_with_world(2, async |world| {
             let host = world.machine("n1");
             world.sleep(150 * SECOND).await; // by then every incident of the writer is over
-            test(&world, &host, &sample.join("incidents")).await
-        };
-        world.block_on(check).unwrap().unwrap();
+            test(world, &host, &sample.join("incidents")).await
+        });
     }
 }
 

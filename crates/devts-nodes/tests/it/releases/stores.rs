@@ -1,9 +1,10 @@
 //! Checks the data of the stores in a sample: the map, jobs, leases, schedules, streams and timers.
 
-use super::common::{BATCHES, EVERY_MINUTE, SECOND};
+use super::common::{BATCHES, EVERY_MINUTE};
 use super::{Sample, Source};
 use devts::Result;
 use devts::sim::Shared;
+use devts_fixtures::SECOND;
 use devts_nodes::store::{Leases, Missed, leases_of};
 use devts_nodes::streams::{Cursor, StreamItem};
 use std::future::pending;

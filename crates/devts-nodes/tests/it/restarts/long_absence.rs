@@ -2,13 +2,12 @@
 //!
 //! Most tests remove a key by renaming it, because that tombstone is released without 100 000 other deletes.
 
-use super::{Replicas, SECOND};
-use crate::logs;
+use super::Replicas;
 use devts::Result;
 use devts::sim::{Fault, MachineId};
+use devts_fixtures::{MINUTE, Operate, SECOND, logs};
 use std::time::Duration;
 
-const MINUTE: Duration = Duration::from_secs(60);
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Runs a test on replicas that all have the key `old`. Three replicas are expected.
@@ -88,8 +87,7 @@ fn absence_of_an_additional_replica_outlasts_a_restart_of_all_others() {
         replicas.diverge_last(4).await?;
         replicas.settle().await;
         (0..3).try_for_each(|node| replicas.cluster.apply(&Fault::power_off(MachineId(node))))?;
-        (0..3).try_for_each(|node| replicas.cluster.start(node))?;
-        replicas.world.sleep(20 * SECOND).await;
+        replicas.cluster.start_together(0..3, 20 * SECOND).await;
         replicas.rename_old().await?;
         replicas.settle().await;
         replicas.cluster.apply(&Fault::Heal)?;
@@ -104,8 +102,7 @@ fn expected_replica_is_awaited_although_no_member_saw_it_fail() {
     run(3, async |replicas| {
         (0..2).try_for_each(|node| replicas.cluster.apply(&Fault::power_off(MachineId(node))))?;
         replicas.diverge_last(3).await?;
-        (0..2).try_for_each(|node| replicas.cluster.start(node))?;
-        replicas.world.sleep(MINUTE).await;
+        replicas.cluster.start_together(0..2, MINUTE).await;
         replicas.rename_old().await?;
         replicas.settle().await;
         replicas.cluster.apply(&Fault::Heal)?;

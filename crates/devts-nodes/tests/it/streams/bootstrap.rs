@@ -1,8 +1,9 @@
 //! Tests when the store of the streams is created in a service that forbids empty stores.
 
-use super::instances::{Instances, SECOND, Web, take};
+use super::instances::{Instances, Web, take};
 use devts::sim::Shared;
 use devts::{Process, Result};
+use devts_fixtures::{Operate, SECOND};
 use devts_nodes::Services;
 use devts_nodes::store::StoreError;
 use devts_nodes::streams::{Cursor, Streams};
@@ -53,8 +54,7 @@ fn guarded_service_gets_an_empty_history_only_once_the_guard_is_lifted() {
         (0..3).try_for_each(|instance| {
             instances.kill(instance).and_then(|()| instances.erase_disk(instance))
         })?;
-        (0..3).try_for_each(|instance| instances.0.start(instance))?;
-        instances.sleep(60 * SECOND).await;
+        instances.0.start_together(0..3, 60 * SECOND).await;
         let web = instances.web(0).await;
         assert_eq!(web.streams.cursor().await, Err(StoreError::NoMajority));
 
@@ -66,8 +66,7 @@ fn guarded_service_gets_an_empty_history_only_once_the_guard_is_lifted() {
         may_bootstrap.set(true);
         for instance in 0..3 {
             instances.kill(instance)?;
-            instances.0.start(instance)?;
-            instances.sleep(10 * SECOND).await;
+            instances.0.start_and_wait(instance, 10 * SECOND).await;
             instances.0.process(instance).unwrap().can_serve()?;
         }
         let web = instances.web(0).await;

@@ -1,8 +1,9 @@
 //! Tests each call of `Streams`, and the bounds of the history.
 
-use super::instances::{Instances, SECOND, next_entry, take};
+use super::instances::{Instances, next_entry, take};
 use devts::sim::Shared;
 use devts::{Process, Result, Smol};
+use devts_fixtures::{SECOND, logs};
 use devts_nodes::store::{RemoteStore, StoreError};
 use devts_nodes::streams::{Cursor, RemoteStreams, Retention, StreamError, StreamItem, Streams};
 use futures_util::StreamExt;
@@ -159,7 +160,7 @@ fn full_history_evicts_the_oldest_messages_and_is_announced() {
         let stats = streams.store().node().stats().await?;
         let gauge = |name| stats.gauges.iter().find(|gauge| gauge.name == name).unwrap().value;
         assert_eq!([gauge("devts_stream_evicted_early"), gauge("devts_stream_subscribers")], [86, 1]);
-        assert!(crate::logs::contain("Raise `Retention::total_bytes`"));
+        assert!(logs::contain("Raise `Retention::total_bytes`"));
 
         let page = include_str!("../../../../../docs/reference/metrics.md");
         let mut listed: Vec<&str> = page.lines().filter(|row| row.starts_with("| `devts_stream")).collect();
@@ -204,7 +205,7 @@ fn message_of_another_type_is_reported_and_the_next_one_arrives() {
         streams.append("room", 2_u64).await?;
         assert_eq!(take(&mut streams.subscribe("room", Cursor::OLDEST)).await, [None, Some(2)]);
         instances.sleep(SECOND).await;
-        assert!(crate::logs::contain(r#"cannot decode a message of stream "room" as `u64`"#));
+        assert!(logs::contain(r#"cannot decode a message of stream "room" as `u64`"#));
         Ok(())
     });
 }

@@ -1,8 +1,9 @@
 //! Clients append and resume on random instances, under the simulator's random faults.
 
-use super::instances::{SECOND, Web, start};
-use crate::recovery::must_recover_beside;
+use super::instances::{Web, start};
 use devts::sim::{Run, Shared, Sim, seeds};
+use devts_fixtures::SECOND;
+use devts_fixtures::store::recovery::must_recover_beside;
 use devts_nodes::streams::{Cursor, Entry, Retention, StreamItem, Streams};
 use futures_util::future::{Either, select};
 use std::collections::BTreeMap;

@@ -2,8 +2,9 @@
 //!
 //! The operations run one at a time, so each has one correct result. `faults.rs` runs them concurrently.
 
-use super::instances::{Instances, SECOND, start};
+use super::instances::{Instances, start};
 use devts::Result;
+use devts_fixtures::SECOND;
 use devts_nodes::store::RemoteStore;
 use devts_nodes::streams::{Cursor, Entry, RemoteStreams, Retention, StreamItem, Streams};
 use futures_util::StreamExt;

@@ -1,8 +1,9 @@
 //! Tests that a subscriber lags only if one of its own messages was removed.
 
-use super::instances::{Instances, SECOND, take};
+use super::instances::{Instances, take};
 use devts::Result;
 use devts::sim::{Fault, MachineId};
+use devts_fixtures::SECOND;
 use devts_nodes::store::RemoteStore;
 use devts_nodes::streams::{Cursor, RemoteStreams, Retention, StreamItem, Streams};
 

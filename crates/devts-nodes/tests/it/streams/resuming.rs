@@ -1,9 +1,9 @@
 //! Tests which cursors stay valid through deployments, restores and lost disks, and which must not.
 
-use super::instances::{Instances, SECOND, next_entry, take};
-use crate::logs;
+use super::instances::{Instances, next_entry, take};
 use devts::rt::File;
 use devts::sim::{Fault, MachineId, Shared};
+use devts_fixtures::{SECOND, logs};
 use devts_nodes::store::status;
 use devts_nodes::streams::{Cursor, Retention, StreamItem, Streams};
 use futures_util::StreamExt;
@@ -263,7 +263,7 @@ fn open_subscription_does_not_delay_a_graceful_stop() {
             assert_eq!((instances.0.world().now() - signalled_at).as_secs(), 2);
         };
         process.run_until(server).await?;
-        assert_eq!(crate::logs::count("has not finished its requests"), 0);
+        assert_eq!(logs::count("has not finished its requests"), 0);
         Ok(())
     });
 }

@@ -1,8 +1,7 @@
 //! Workers for blocking code, on real threads. The simulator runs blocking work in no time.
 
-use super::hosts::SECOND;
-use crate::logs;
 use devts::{Process, Result, Smol};
+use devts_fixtures::{SECOND, logs};
 use devts_nodes::Services;
 use devts_nodes::queue::{Queue, QueueStats};
 use std::sync::Arc;

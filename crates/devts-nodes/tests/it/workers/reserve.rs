@@ -1,6 +1,7 @@
 //! A bulk push leaves capacity to other pushes, and a push that needs no capacity is not refused.
 
-use super::hosts::{HOUR, SECOND, with_instances};
+use super::hosts::with_instances;
+use devts_fixtures::{HOUR, SECOND};
 use devts_nodes::queue::{Queue, QueueError, RemoteQueues, Retry, Selection};
 use devts_nodes::store::RemoteStore;
 use futures_util::future::try_join_all;

@@ -1,10 +1,10 @@
 //! How long jobs are retried, and what a handler can say about its retry.
 
-use super::hosts::{HOUR, MINUTE, SECOND, with_instances};
-use crate::logs;
+use super::hosts::with_instances;
 use anyhow::Context;
 use devts::sim::{Fault, Shared};
 use devts::{Error, Result};
+use devts_fixtures::{HOUR, MINUTE, SECOND, logs};
 use devts_nodes::queue::Retry;
 use devts_nodes::store::{Leases, leases};
 use std::time::{Duration, UNIX_EPOCH};

@@ -1,8 +1,9 @@
 //! Jobs that wait for a rate limit take few runs, use the whole rate, and delay no other jobs.
 
-use super::hosts::{HOUR, Hosts, MINUTE, SECOND, with_instances};
+use super::hosts::{Hosts, with_instances};
 use devts::Result;
 use devts::sim::Shared;
+use devts_fixtures::{HOUR, MINUTE, SECOND};
 use devts_nodes::queue::Retry;
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! Instances without workers expire claims, keep the time of the queues running, and log unattended jobs.
 
-use super::hosts::{HOUR, Hosts, MINUTE, SECOND, with_instances};
-use crate::logs;
+use super::hosts::{Hosts, with_instances};
 use devts::Result;
 use devts::sim::Fault;
+use devts_fixtures::{HOUR, MINUTE, SECOND, logs};
 use std::future::pending;
 
 const UNATTENDED: &str = "no worker has taken";

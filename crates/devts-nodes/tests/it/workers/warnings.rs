@@ -1,9 +1,9 @@
 //! Jobs and scheduled runs that take implausibly long, or that block their thread, are logged.
 
 use super::blocking::block_until;
-use super::hosts::{MINUTE, SECOND, with_instances};
-use crate::logs;
+use super::hosts::with_instances;
 use devts::{Process, Result};
+use devts_fixtures::{MINUTE, SECOND, logs};
 use devts_nodes::Services;
 use std::future::pending;
 use std::sync::Arc;

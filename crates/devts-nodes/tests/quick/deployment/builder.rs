@@ -1,10 +1,11 @@
 //! The settings of `Services::builder`: where they apply, and switching to it in a rolling upgrade.
 
-use super::fleet::{Fleet, SECOND, with_fleet};
+use super::fleet::{Fleet, with_fleet};
 use devts::rt::BoxFuture;
 use devts::settings::Profile;
 use devts::sim::{Fault, Machine};
 use devts::{Cluster, Process, Result};
+use devts_fixtures::SECOND;
 use devts_nodes::queue::Queues;
 use devts_nodes::store::{Store, status};
 use devts_nodes::{Hub, HubError, Kv, KvConfig, Limits, Services, ServicesBuilder};

@@ -1,7 +1,8 @@
 //! When the instances of a service are in the load balancer.
 
-use super::fleet::{Instance, SECOND, Settings, with_fleet};
+use super::fleet::{Instance, Settings, with_fleet};
 use devts::sim::Fault;
+use devts_fixtures::SECOND;
 use futures_util::future::{join, join_all};
 
 fn all_serve(instances: &[Instance]) -> bool {

@@ -2,6 +2,7 @@
 
 use devts::sim::{Fault, Machine, MachineId, Shared, World};
 use devts::{Node, NodeHandle, Result};
+use devts_fixtures::try_with_world;
 use devts_nodes::rate_limit::RateLimiter;
 use devts_nodes::{Hub, HubHandle};
 use futures_util::future::try_join_all;
@@ -24,16 +25,14 @@ pub(super) struct Fleet {
 }
 
 pub(super) fn fleet(seed: u64, size: usize, test: impl AsyncFnOnce(&Fleet) -> Result) {
-    let world = World::new(seed);
-    let fleet = Fleet { world: world.clone(), serving: Shared::default(), machines: Shared::default() };
-    let ran = world.block_on(async {
+    try_with_world(seed, async |world| {
+        let fleet = Fleet { world: world.clone(), serving: Shared::default(), machines: Shared::default() };
         for _ in 0..size {
             fleet.start().await?;
         }
         fleet.world.sleep(Duration::from_secs(1)).await;
         test(&fleet).await
     });
-    ran.unwrap().unwrap();
 }
 
 pub(super) fn codes(hub: &HubHandle) -> RateLimiter {

@@ -1,10 +1,9 @@
 //! Tests that rate limits give the same answers while instances come and go.
 
 use super::fleet::{DAY, Fleet, codes, fleet};
-use super::{MILLISECOND, SECOND};
-use crate::logs;
 use devts::Result;
 use devts::sim::{Fault, MachineId};
+use devts_fixtures::{MILLISECOND, SECOND, gauge, logs};
 use devts_nodes::rate_limit::Decision;
 use devts_nodes::{Hub, HubError};
 use futures_util::future::{try_join, try_join_all, try_join3};
@@ -272,9 +271,7 @@ fn checks_overtake_a_hand_over_of_many_chunks() {
         };
         try_join(checks, fleet.stop(0)).await?;
         fleet.world.sleep(2 * SECOND).await;
-        let gauges = fleet.hub(0).node().stats().await?.gauges;
-        let keys = gauges.iter().find(|gauge| gauge.name == "devts_hub_rate_limit_keys").unwrap();
-        assert_eq!(keys.value, KEYS as u64);
+        assert_eq!(gauge(fleet.hub(0).node(), "devts_hub_rate_limit_keys").await, Some(KEYS as u64));
         Ok(())
     });
 }

@@ -1,11 +1,11 @@
 //! Tests that a topic which reaches a limit harms no other topic, and that the limit is reported.
 
-use super::{SECOND, Scenario, drain, scenario};
+use super::{Scenario, drain, scenario};
 use crate::bounds::usage;
-use crate::logs;
 use devts::FeedItem::{Item, Lagged};
 use devts::sim::{Fault, MachineId};
 use devts::{Bytes, Result};
+use devts_fixtures::{SECOND, logs};
 use devts_nodes::presence::{Presence, Tracked};
 use devts_nodes::{FeedItem, HubError};
 use futures_util::FutureExt;

@@ -3,13 +3,12 @@
 mod outages;
 
 use super::fleet::{DAY, Fleet, fleet};
-use super::{MILLISECOND, SECOND};
-use crate::logs;
 use axum::body::Body;
 use axum::extract::ConnectInfo;
 use axum::http::{HeaderMap, HeaderValue, Request};
 use axum::routing::get;
 use axum::{Extension, Router};
+use devts_fixtures::{MILLISECOND, SECOND, logs};
 use devts_nodes::rate_limit::{ClientAddress, RateLimitLayer, TrustedProxies, WhenUnavailable};
 use std::net::SocketAddr;
 use tower_service::Service;

@@ -1,9 +1,10 @@
 //! Tests that busy topics, large rooms and many checks do not get in each other's way.
 
-use super::{MILLISECOND, MINUTE, SECOND, Scenario, drain, scenario};
+use super::{Scenario, drain, scenario};
 use devts::FeedItem::Item;
 use devts::sim::{Fault, MachineId};
 use devts::{Bytes, Result};
+use devts_fixtures::{MILLISECOND, MINUTE, SECOND, slow_link};
 use devts_nodes::HubError;
 use devts_nodes::presence::{PresenceEvent, Tracked};
 use futures_util::FutureExt;
@@ -14,14 +15,7 @@ use std::time::Duration;
 
 /// Sets the latency and the megabits per second of the link between hubs 0 and 1.
 fn shape_link(s: &Scenario, latency: Duration, megabits: u64) {
-    s.apply(Fault::Slow {
-        from: MachineId(0).into(),
-        to: MachineId(1).into(),
-        both: true,
-        latency,
-        jitter: Duration::ZERO,
-        rate: Some(megabits * 125_000),
-    });
+    s.apply(slow_link(MachineId(0), MachineId(1), latency, Some(megabits * 125_000)));
 }
 
 /// Returns keys of the limiter `api` that a hub owns.

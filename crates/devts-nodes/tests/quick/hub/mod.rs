@@ -15,13 +15,9 @@ mod topics;
 use devts::membership::Life;
 use devts::sim::{Fault, MachineId, Run, Sim, SimCluster, World};
 use devts::{Cluster, Result};
+use devts_fixtures::{MILLISECOND, MINUTE, SECOND, drain, gauge};
 use devts_nodes::{Hub, HubHandle};
-use futures_util::{FutureExt, Stream, StreamExt};
 use std::time::Duration;
-
-const MILLISECOND: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
-const MINUTE: Duration = Duration::from_secs(60);
 
 /// Three hubs in virtual time.
 struct Scenario {
@@ -83,14 +79,8 @@ impl Scenario {
 
     async fn gauge(&self, node: usize, name: &str) -> u64 {
         self.sleep(SECOND).await;
-        let stats = self.hub(node).node().stats().await.unwrap();
-        stats.gauges.iter().find(|gauge| gauge.name == name).expect("the gauge is set").value
+        gauge(self.hub(node).node(), name).await.expect("the gauge is set")
     }
-}
-
-/// Returns the items that a stream has ready.
-fn drain<S: Stream + Unpin>(stream: &mut S) -> Vec<S::Item> {
-    std::iter::from_fn(|| stream.next().now_or_never().flatten()).collect()
 }
 
 /// Sets up three hubs under all kinds of random faults, with a rolling restart on top.

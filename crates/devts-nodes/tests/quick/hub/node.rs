@@ -1,9 +1,10 @@
 //! Tests of the hub as a whole.
 
-use super::{MINUTE, SECOND, scenario};
+use super::scenario;
 use devts::settings::Profile;
-use devts::sim::{SimCluster, World};
+use devts::sim::SimCluster;
 use devts::{FeedItem, Smol, Tokio};
+use devts_fixtures::{MINUTE, Operate, SECOND, try_with_world};
 use devts_nodes::presence::PresenceEvent;
 use devts_nodes::{Hub, HubError, HubHandle, Kv};
 use futures_util::future::{Either, select};
@@ -50,14 +51,12 @@ async fn use_all_parts([first, second]: &[HubHandle; 2]) -> devts::Result {
 
 #[test]
 fn hubs_of_a_process_emit_nothing_to_its_other_nodes() {
-    let world = World::new(1);
-    let cluster = SimCluster::of_processes(&world, 3, async |process, _| {
-        process.join(Kv::default()).await?;
-        Ok(process.join(Hub::default()))
-    });
-    let ran = world.block_on(async {
-        (0..3).try_for_each(|node| cluster.start(node))?;
-        world.sleep(10 * SECOND).await;
+    try_with_world(1, async |world| {
+        let cluster = SimCluster::of_processes(world, 3, async |process, _| {
+            process.join(Kv::default()).await?;
+            Ok(process.join(Hub::default()))
+        });
+        cluster.start_together(0..3, 10 * SECOND).await;
         let hubs = [0, 1, 2].map(|node| HubHandle::from(cluster.node(node).unwrap()));
         let mut lines = hubs[2].subscribe::<u32>("room");
         let _online = hubs[0].presence("room").track("ada", &()).await?;
@@ -65,9 +64,8 @@ fn hubs_of_a_process_emit_nothing_to_its_other_nodes() {
         assert_eq!(lines.next().await, Some(FeedItem::Item(7)));
         assert_eq!(hubs[2].presence("room").list::<()>().await?.len(), 1);
         assert_eq!(hubs[0].node().stats().await?.counted.engine.events_emitted, 0);
-        devts::Result::Ok(())
+        Ok(())
     });
-    ran.unwrap().unwrap();
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! Tests of which nodes a hub communicates with.
 
-use super::{SECOND, drain};
+use super::drain;
 use devts::FeedItem::{Item, Lagged};
-use devts::sim::{SimCluster, World};
+use devts::sim::SimCluster;
 use devts::{Builder, Bytes, Event, Node, NodeHandle, Result};
+use devts_fixtures::{Operate, SECOND, try_with_world};
 use devts_nodes::{Hub, HubHandle};
 use serde::{Deserialize, Serialize};
 
@@ -12,24 +13,21 @@ fn beside_hubs<N: Node>(
     second: fn(&devts::Process) -> Builder<N>,
     test: impl AsyncFnOnce([HubHandle; 2], [NodeHandle<N>; 2]) -> Result,
 ) {
-    let world = World::new(1);
-    let hubs = devts::sim::Shared::<Vec<HubHandle>>::default();
-    let joined = hubs.clone();
-    let cluster = SimCluster::of_processes(&world, 2, move |process, _| {
-        let joined = joined.clone();
-        async move {
-            let hub = process.join(Hub::default()).await?;
-            joined.with(|hubs| hubs.push(hub.into()));
-            Ok(second(&process))
-        }
-    });
-    let ran = world.block_on(async {
-        (0..2).try_for_each(|node| cluster.start(node))?;
-        world.sleep(10 * SECOND).await;
+    try_with_world(1, async |world| {
+        let hubs = devts::sim::Shared::<Vec<HubHandle>>::default();
+        let joined = hubs.clone();
+        let cluster = SimCluster::of_processes(world, 2, move |process, _| {
+            let joined = joined.clone();
+            async move {
+                let hub = process.join(Hub::default()).await?;
+                joined.with(|hubs| hubs.push(hub.into()));
+                Ok(second(&process))
+            }
+        });
+        cluster.start_together(0..2, 10 * SECOND).await;
         let hubs = hubs.with(|hubs| [hubs[0].clone(), hubs[1].clone()]);
         test(hubs, [0, 1].map(|node| cluster.node(node).unwrap())).await
     });
-    ran.unwrap().unwrap();
 }
 
 #[test]

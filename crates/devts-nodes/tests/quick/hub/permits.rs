@@ -1,9 +1,8 @@
 //! Tests of costs, refunds and resets, and of the capacity for keys.
 
-use super::SECOND;
 use super::fleet::{DAY, Fleet, codes, fleet};
-use crate::logs;
 use devts::Result;
+use devts_fixtures::{SECOND, logs};
 use devts_nodes::rate_limit::Decision::{Allowed, Denied};
 use devts_nodes::{Hub, HubError};
 use futures_util::future::try_join_all;

@@ -1,9 +1,10 @@
 //! Tests of presence.
 
-use super::{MILLISECOND, SECOND, Scenario, life, random_faults, running_lives, scenario};
+use super::{Scenario, life, random_faults, running_lives, scenario};
 use devts::membership::Life;
 use devts::sim::{Fault, MachineId, Run, Shared, Sim};
 use devts::{Bytes, Result};
+use devts_fixtures::{MILLISECOND, SECOND};
 use devts_nodes::presence::{EntryId, PresenceEvent, PresenceFeed, Roster, Tracked};
 use devts_nodes::{Hub, HubError, HubHandle};
 use futures_util::FutureExt;

@@ -1,16 +1,15 @@
 //! Tests of rate limits.
 
-use super::{MILLISECOND, MINUTE, SECOND, Scenario, random_faults, scenario, scenario_with};
+use super::{Scenario, random_faults, scenario, scenario_with};
 use devts::Result;
 use devts::membership::{Life, View};
 use devts::sim::{Fault, MachineId, Run, Shared, Sim};
+use devts_fixtures::{HOUR, MILLISECOND, MINUTE, SECOND};
 use devts_nodes::rate_limit::{Decision, RateLimiter};
 use devts_nodes::{Hub, HubError, HubHandle};
 use futures_util::future::try_join_all;
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-const HOUR: Duration = Duration::from_secs(3600);
 
 fn logins(hub: &HubHandle) -> RateLimiter {
     hub.rate_limiter("login", 5, HOUR)

@@ -1,10 +1,11 @@
 //! Tests of topics.
 
-use super::{MILLISECOND, SECOND, drain, life, random_faults, running_lives, scenario};
+use super::{drain, life, random_faults, running_lives, scenario};
 use devts::FeedItem::{Item, Lagged};
 use devts::membership::Life;
 use devts::sim::{Fault, MachineId, Run, Shared, Sim};
 use devts::{Bytes, Result};
+use devts_fixtures::{MILLISECOND, SECOND};
 use devts_nodes::{Hub, HubHandle};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,9 +1,10 @@
 //! Tests of a missing session on an instance that has lost contact with the others.
 
-use crate::kv_nodes::{AHEAD, BEHIND, EXACT, MINUTE, SECOND, Three};
+use crate::kv_nodes::{AHEAD, BEHIND, EXACT, Three};
 use crate::session_requests::{TTL, sliding};
 use devts::Result;
 use devts::sim::{Fault, MachineId};
+use devts_fixtures::{MINUTE, SECOND};
 use std::sync::Arc;
 use std::time::Duration;
 use tower_sessions::Session;

@@ -1,7 +1,8 @@
 //! Tests that a replay from the oldest message reports a missing beginning, and that bounds outlast restores.
 
-use super::instances::{Instances, SECOND, next_entry, take};
+use super::instances::{Instances, next_entry, take};
 use devts::Result;
+use devts_fixtures::SECOND;
 use devts_nodes::store::RemoteStore;
 use devts_nodes::streams::{Cursor, RemoteStreams, Retention, StreamItem, Streams, Subscription};
 

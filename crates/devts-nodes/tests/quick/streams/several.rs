@@ -1,6 +1,7 @@
 //! Tests subscriptions to several streams.
 
-use super::instances::{Instances, SECOND, next_entry};
+use super::instances::{Instances, next_entry};
+use devts_fixtures::SECOND;
 use devts_nodes::streams::{Cursor, Retention, StreamItem};
 use futures_util::StreamExt;
 use futures_util::future::join;

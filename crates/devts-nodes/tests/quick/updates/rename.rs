@@ -1,7 +1,8 @@
 //! Tests that `rename` either moves a value or leaves it in place, and reports which.
 
-use crate::kv_nodes::{AHEAD, EXACT, MINUTE, SECOND, Three};
+use crate::kv_nodes::{AHEAD, EXACT, Three};
 use devts::Result;
+use devts_fixtures::{MINUTE, SECOND};
 
 impl Three {
     async fn rename(&self, from: &'static str, to: &'static str) -> Result<bool> {

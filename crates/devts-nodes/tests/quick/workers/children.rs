@@ -1,9 +1,9 @@
 //! Equal jobs are recognized whatever the iteration order of their maps and sets, and others are told apart.
 #![expect(clippy::disallowed_types, reason = "the tests need collections with a random order")]
 
-use super::hosts::{SECOND, with_instances};
-use crate::logs;
+use super::hosts::with_instances;
 use devts::Error;
+use devts_fixtures::{SECOND, logs};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet};

@@ -1,11 +1,11 @@
 //! A postponement starts a new round of a job's bulk pushes, and every other repetition resumes the round.
 
-use super::hosts::{Hosts, MINUTE, SECOND, with_instances};
-use crate::logs;
+use super::hosts::{Hosts, with_instances};
 use bytes::Bytes;
 use devts::sim::{Fault, Shared};
 use devts::toolkit::to_cbor;
 use devts::{Error, Result};
+use devts_fixtures::{MINUTE, SECOND, logs};
 use devts_nodes::queue::{Queue, QueueError, Retry, Selection};
 use devts_nodes::store::RemoteStore;
 use serde::{Deserialize, Serialize};

@@ -103,6 +103,12 @@ impl World {
         self.start_with(node, seeds, false, 1000 + self.now.since_origin().as_millis() as u64)
     }
 
+    /// Starts node 1 as the founder, and at the same moment the nodes up to `count`, which join through it.
+    pub fn start_nodes(&mut self, count: u64) {
+        self.start(1, &[]);
+        (2..=count).for_each(|node| _ = self.start(node, &[0]));
+    }
+
     pub fn start_with(&mut self, node: u64, seeds: &[usize], must_join: bool, boot: u64) -> usize {
         self.start_life(Life { node: id(node), boot }, seeds, must_join, address(self.hosts.len()))
     }

@@ -52,9 +52,7 @@ impl Run {
             config.slow_after = SECOND;
         }
         let mut world = World::with(mode.into(), config);
-        world.start(1, &[]);
-        world.start(2, &[0]);
-        world.start(3, &[0]);
+        world.start_nodes(3);
         world.run(2 * SECOND);
         Run { world, next: 4, damaged: 0, requests: 0, may_miss: small, killed: false }
     }

@@ -133,8 +133,7 @@ fn acknowledgements_are_sent_without_other_traffic() {
     config.redial_after = 40 * SECOND;
     config.silent_after = 60 * SECOND;
     let mut world = World::with(2, config);
-    world.start(1, &[]);
-    world.start(2, &[0]);
+    world.start_nodes(2);
     world.run(5 * SECOND);
     let acknowledged = |world: &World| world.hosts[0].engine.is_flushed();
     assert!(world.send(0, id(2), 1));
@@ -150,8 +149,7 @@ fn an_acknowledgement_request_covers_all_emitted_events() {
     let mut config = Config::default();
     config.receive_window = 128 << 10;
     let mut world = World::with(2, config);
-    world.start(1, &[]);
-    world.start(2, &[0]);
+    world.start_nodes(2);
     assert!(world.run_until(SECOND, World::views_agree));
     world.run(SECOND);
     for _ in 0..25 {
@@ -291,9 +289,7 @@ fn an_origin_that_failed_long_ago_is_forgotten() {
     let mut config = Config::default();
     config.forget_after = 60 * SECOND;
     let mut world = World::with(1, config);
-    world.start(1, &[]);
-    world.start(2, &[0]);
-    world.start(3, &[0]);
+    world.start_nodes(3);
     world.run(SECOND);
     world.emit(2);
     world.run(SECOND);

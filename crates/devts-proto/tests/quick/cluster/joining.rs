@@ -149,8 +149,7 @@ fn a_full_cluster_refuses_a_joiner_with_the_reason() {
     let mut config = Config::default();
     config.max_members = 2;
     let mut world = World::with(1, config);
-    world.start(1, &[]);
-    world.start(2, &[0]);
+    world.start_nodes(2);
     world.run(SECOND);
     let third = world.start(3, &[0]);
     world.run(SECOND);
@@ -162,9 +161,7 @@ fn a_full_cluster_refuses_a_joiner_with_the_reason() {
 fn a_joiner_gets_all_events_after_its_baseline() {
     for seed in 0..50 {
         let mut world = World::new(seed);
-        world.start(1, &[]);
-        world.start(2, &[0]);
-        world.start(3, &[0]);
+        world.start_nodes(3);
         world.run(SECOND);
         let joiner = world.hosts.len();
         for round in 0..40 {

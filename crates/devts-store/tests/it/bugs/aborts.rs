@@ -1,10 +1,10 @@
 //! A command that overflows the stack of a real process, whose program has no `Process` and no logger.
 
 use super::id_in;
-use crate::disk_machine::ledger::{Hook, Ledger, POISON};
 use bytes::Bytes;
 use devts::rt::directory;
 use devts::{Process, Result};
+use devts_fixtures::store::ledger::{Hook, Ledger, POISON};
 use devts_store::{At, Machine, Store, StoreHandle};
 use serde::{Deserialize, Serialize};
 use std::hint::black_box;

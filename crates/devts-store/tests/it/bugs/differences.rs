@@ -1,11 +1,11 @@
 //! Replicas whose states differ, and comparisons that cannot complete.
 
 use super::{Bug, Instance, Kind, Setup, UNLUCKY};
-use crate::disk_machine::{directory, power_cycle, wipe};
-use crate::hosts::{SECOND, with_hosts};
-use crate::logs;
 use devts::sim::{Machine, World};
 use devts::{Error, Result};
+use devts_fixtures::disks::{directory, power_cycle, wipe};
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::{SECOND, logs};
 use devts_nodes::backup::Backups;
 use futures_util::future::{select, try_join};
 use std::pin::pin;
@@ -89,7 +89,6 @@ fn machine_that_differs_serves_again_only_with_an_empty_directory() {
 #[test]
 fn replicas_that_all_differ_keep_serving_under_an_alarm() {
     with_hosts(3, async |world, hosts| {
-        logs::capture();
         let instances = on_disk().start_all(&hosts[..3]).await?;
         write_for(world, &instances[0], 10).await?;
         instances[0].edit_by_hand();
@@ -146,7 +145,6 @@ fn replica_with_another_tag_is_not_compared() {
 #[test]
 fn machine_without_records_says_once_that_it_is_not_compared() {
     with_hosts(5, async |world, hosts| {
-        logs::capture();
         let instances = Setup { tag: None, ..on_disk() }.start_all(&hosts[..3]).await?;
         write_for(world, &instances[0], 130).await?;
         assert_eq!(logs::count("the replicas are not compared"), 3);

@@ -1,12 +1,13 @@
 //! A command that makes `apply` fail on every replica, and how an operator gets past it.
 
 use super::{Bug, DELAYED_POISON, Instance, KINDS, Kind, Setup, id_in};
-use crate::disk_machine::{UNTIL_SYNCED, ledger::POISON};
-use crate::disk_machine::{directory, power_cycle, wipe};
-use crate::hosts::{SECOND, with_hosts};
-use crate::logs;
+use crate::disk_machine::UNTIL_SYNCED;
 use devts::Result;
 use devts::sim::{Machine, World};
+use devts_fixtures::disks::{directory, power_cycle, wipe};
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::store::ledger::POISON;
+use devts_fixtures::{SECOND, logs};
 use devts_nodes::backup::Backups;
 use futures_util::future::{join, join_all, select_all};
 
@@ -39,7 +40,6 @@ async fn assert_all_have(instances: &[Instance], entries: &[&'static str]) -> Re
 fn skipped_command_stays_skipped_without_the_variable_and_with_a_corrected_binary() {
     for kind in KINDS {
         with_hosts(1, async |world, hosts| {
-            logs::capture();
             let buggy = Setup::new(kind, Bug::Fails);
             let error = break_store(&buggy, &hosts[..3], POISON).await?;
             assert!(error.contains("planted bug") && !error.contains(POISON), "{error}");

@@ -7,13 +7,14 @@ mod failing_commands;
 mod random;
 mod stuck;
 
-use crate::disk_machine::directory;
-use crate::disk_machine::ledger::{Hook, Ledger, POISON};
-use crate::recovery::write_and_read;
 use bytes::Bytes;
 use devts::errors::StopError;
 use devts::sim::{self, Shared};
 use devts::{Cluster, Error, Process, Result};
+use devts_fixtures::disks::directory;
+use devts_fixtures::gauge;
+use devts_fixtures::store::ledger::{Hook, Ledger, POISON};
+use devts_fixtures::store::recovery::write_and_read;
 use devts_store::{At, Machine, OnDisk, Store, StoreError, StoreHandle, status};
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
@@ -184,8 +185,7 @@ impl Instance {
     }
 
     async fn gauge(&self, name: &str) -> u64 {
-        let gauges = self.node().stats().await.unwrap().gauges;
-        gauges.iter().find(|gauge| gauge.name == name).unwrap().value
+        gauge(self.node(), name).await.unwrap()
     }
 
     /// Returns the problem in the status of this instance.

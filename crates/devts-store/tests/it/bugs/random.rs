@@ -2,15 +2,16 @@
 //! instances, and an operator does only what their errors say.
 
 use super::{Bug, Instance, KINDS, Kind, Setup, UNLUCKY, id_in};
-use crate::disk_machine::wipe;
-use crate::disk_machine::{UNTIL_SYNCED, ledger::POISON};
-use crate::from_seeds::from_seeds;
-use crate::hosts::{SECOND, with_hosts};
-use crate::recovery::{not_running, wait_until_each};
+use crate::disk_machine::UNTIL_SYNCED;
 use bytes::Bytes;
 use devts::Result;
 use devts::sim::host::Rng;
 use devts::sim::{Fault, Machine, World};
+use devts_fixtures::disks::wipe;
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::store::ledger::POISON;
+use devts_fixtures::store::recovery::{not_running, wait_until_each};
+use devts_fixtures::{SECOND, from_seeds, wait_while};
 use futures_util::FutureExt;
 use futures_util::future::{join_all, select};
 use std::cell::{Cell, RefCell};
@@ -52,9 +53,7 @@ impl Site<'_> {
                 Result::Ok(instance.stopped().await?)
             };
             let crash = async {
-                while host.crash.borrow().is_none() {
-                    self.world.sleep(SECOND / 4).await;
-                }
+                wait_while(self.world, SECOND / 4, || host.crash.borrow().is_none()).await;
                 Ok(())
             };
             let (outcome, _) = select(pin!(run), pin!(crash)).await.factor_first();
@@ -136,9 +135,7 @@ impl Site<'_> {
         for _ in 0..3 {
             self.inject_fault(rng).await;
         }
-        while self.hosts[0].repairs.get() == 0 {
-            self.world.sleep(SECOND).await;
-        }
+        wait_while(self.world, SECOND, || self.hosts[0].repairs.get() == 0).await;
         self.wait_for(0).await;
     }
 

@@ -1,11 +1,11 @@
 //! A replica whose disk or state machine hangs.
 
 use super::{Bug, Instance, KINDS, Kind, Setup};
-use crate::disk_machine::{SYNC_BYTES, hang_once};
-use crate::hosts::{SECOND, with_hosts};
-use crate::logs;
 use devts::Result;
 use devts::sim::{Fault, Machine, World};
+use devts_fixtures::disks::{SYNC_BYTES, hang_once};
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::{SECOND, logs};
 use devts_store::StoreError;
 use futures_util::future::{join, select};
 use std::pin::pin;

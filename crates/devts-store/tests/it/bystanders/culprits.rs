@@ -5,13 +5,12 @@ use super::instance::{AnyStore, with_store};
 use super::plan::{BATCH_SECONDS, Culprit, Operation, Plan, SECONDS};
 use super::service::Service;
 use super::shop::{BLOCKS_PER_MIB, Poll, Write};
-use crate::hosts::SECOND;
-use crate::load::{Call, Calls, Outcome, offer};
 use devts::Result;
 use devts::sim::World;
-use futures_util::future::{Either, join_all, select, try_join_all};
+use devts_fixtures::load::{Call, Calls, Outcome, offer};
+use devts_fixtures::{SECOND, timeout as drop_after};
+use futures_util::future::{join_all, try_join_all};
 use std::future::pending;
-use std::pin::pin;
 use std::time::Duration;
 
 const LONG_TIMEOUT: Duration = Duration::from_secs(600);
@@ -78,13 +77,6 @@ pub(super) async fn run(service: &Service, plan: &Plan, culprit: Culprit) -> Dee
         }
     }
     deeds
-}
-
-async fn drop_after<T>(world: &World, time: Duration, work: impl Future<Output = T>) -> Option<T> {
-    match select(pin!(work), world.sleep(time)).await {
-        Either::Left((output, _)) => Some(output),
-        Either::Right(_) => None,
-    }
 }
 
 async fn repeat(world: &World, per_second: u32, call: impl AsyncFn(usize)) {

@@ -7,11 +7,11 @@ use super::plan::{Operation, Plan};
 use super::service::Service;
 use super::shop::Query;
 use super::trouble::{Ailment, Trouble};
-use crate::disk_machine::ledger::POISON;
-use crate::hosts::SECOND;
-use crate::load::Outcome;
 use devts::sim::Fault;
 use devts::sim::host::Rng;
+use devts_fixtures::SECOND;
+use devts_fixtures::load::Outcome;
+use devts_fixtures::store::ledger::POISON;
 use futures_util::future::{join, join_all};
 use std::time::Duration;
 

@@ -3,11 +3,12 @@
 //! Blocking work takes no virtual time, except for its writes. `Hardware` is a runtime that also delays the
 //! completion of a disk job by the time that the engine has spent in it, and for as long as the disk hangs.
 
-use crate::disk_machine::ledger::{COSTLY, Hook, POISON};
-use crate::disk_machine::set_sync_time;
-use crate::overload::cpu::Cpu;
 use devts::rt::{BoxFuture, Disk, Runtime, Transport};
 use devts::sim::{Machine, Shared};
+use devts_fixtures::cpu::Cpu;
+use devts_fixtures::disks::set_sync_time;
+use devts_fixtures::forward;
+use devts_fixtures::store::ledger::{COSTLY, Hook, POISON};
 use std::cell::Cell;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -94,24 +95,8 @@ impl Hardware {
 }
 
 impl Runtime for Hardware {
-    fn name(&self) -> &'static str {
-        self.host.name()
-    }
-    fn spawn(&self, task: BoxFuture<()>) {
-        self.host.spawn(task);
-    }
-    fn sleep(&self, duration: Duration) -> BoxFuture<()> {
-        self.host.sleep(duration)
-    }
-    fn now(&self) -> Duration {
-        self.host.now()
-    }
-    fn wall(&self) -> Duration {
-        self.host.wall()
-    }
-    fn blocking(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<()> {
-        self.host.blocking(work)
-    }
+    forward!(host: name, spawn, sleep, now, wall, blocking, logging, fill_random, transport);
+
     fn blocking_disk(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<()> {
         let spent = Shared::<Duration>::default();
         let result = spent.clone();
@@ -128,15 +113,6 @@ impl Runtime for Hardware {
                 hardware.sleep(delay).await;
             }
         })
-    }
-    fn logging(&self, work: Box<dyn FnOnce() + Send>) {
-        self.host.logging(work);
-    }
-    fn fill_random(&self, buffer: &mut [u8]) -> io::Result<()> {
-        self.host.fill_random(buffer)
-    }
-    fn transport(&self) -> Arc<dyn Transport> {
-        self.host.transport()
     }
     fn disk(&self, directory: &Path) -> io::Result<Arc<dyn Disk>> {
         Runtime::disk(&self.host, directory)

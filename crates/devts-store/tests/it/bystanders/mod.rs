@@ -20,7 +20,7 @@ mod simulation;
 mod trouble;
 mod workload;
 
-use crate::from_seeds::from_seeds;
+use devts_fixtures::from_seeds;
 use plan::{Kind, Plan};
 
 fn violations(plan: &Plan) -> Vec<String> {

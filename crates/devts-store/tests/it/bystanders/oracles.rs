@@ -6,8 +6,8 @@ use super::plan::{Culprit, Engine, Operation, Plan};
 use super::simulation::Record;
 use super::trouble::{Ailment, Trouble};
 use super::workload::{BULK_BLOCKS, Party, RoutedCall, parties};
-use crate::hosts::SECOND;
-use crate::load::{Call, Outcome};
+use devts_fixtures::SECOND;
+use devts_fixtures::load::{Call, Outcome};
 use std::ops::Range;
 use std::time::Duration;
 

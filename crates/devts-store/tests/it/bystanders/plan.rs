@@ -3,8 +3,8 @@
 use super::draws::{between, millis, seconds};
 use super::hardware::MACHINE_COST;
 use super::trouble::{Ailment, Trouble};
-use crate::hosts::SECOND;
 use devts::sim::host::Rng;
+use devts_fixtures::SECOND;
 use std::fmt;
 use std::time::Duration;
 

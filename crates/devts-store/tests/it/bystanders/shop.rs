@@ -1,9 +1,9 @@
 //! The plain node of each instance, and the calls that it serves.
 
-use crate::load::Outcome;
 use devts::rt::Runtime;
 use devts::sim::{Machine, Shared};
 use devts::{Bytes, Channel, Context, Deferred, Event, Node, Reply, RequestError, Result};
+use devts_fixtures::load::Outcome;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -5,9 +5,9 @@ use super::culprits::{self, Deeds};
 use super::plan::{Culprit, Plan, SECONDS};
 use super::service::{Duties, Service};
 use super::workload::{RoutedCall, parties};
-use crate::hosts::SECOND;
 use devts::sim::host::Mode;
 use devts::sim::{Fault, MachineId, Settings, World};
+use devts_fixtures::{SECOND, slow_link};
 use futures_util::future::{Either, join, join_all, select};
 use std::pin::pin;
 use std::time::Duration;
@@ -60,7 +60,5 @@ async fn record(world: &World, plan: &Plan, culprit: Option<Culprit>) -> Record 
 
 /// A link that a channel can fill only if its window grows.
 fn long_link(from: MachineId, to: MachineId) -> Fault {
-    let latency = Duration::from_millis(25);
-    let rate = Some(8_000_000);
-    Fault::Slow { from: from.into(), to: to.into(), both: true, latency, jitter: Duration::ZERO, rate }
+    slow_link(from, to, Duration::from_millis(25), Some(8_000_000))
 }

@@ -1,8 +1,8 @@
 //! What can go wrong with the hosts: an ailment of one instance, or the troubles of an ordinary day.
 
 use super::draws::{between, seconds};
-use crate::hosts::SECOND;
 use devts::sim::host::Rng;
+use devts_fixtures::SECOND;
 use std::time::Duration;
 
 /// For how long the workload continues after the last trouble, so that an instance returns under load.

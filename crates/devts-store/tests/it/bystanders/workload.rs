@@ -4,9 +4,9 @@ use super::balancer::Balancer;
 use super::plan::{Culprit, Operation, Plan, SECONDS};
 use super::service::Service;
 use super::shop::BLOCKS_PER_MIB;
-use crate::hosts::SECOND;
-use crate::load::Call;
 use devts::sim::host::Rng;
+use devts_fixtures::SECOND;
+use devts_fixtures::load::Call;
 use futures_util::{StreamExt, stream};
 use std::time::Duration;
 

@@ -1,11 +1,14 @@
 //! Backups, restores and recoveries of a disk machine.
 
-use super::{Instance, directory, ledger, power_cycle};
-use crate::hosts::{SECOND, with_hosts};
+use super::Instance;
 use bytes::Bytes;
 use devts::Result;
 use devts::rt::File;
 use devts::sim::{Fault, Machine, Shared, World};
+use devts_fixtures::disks::{directory, power_cycle};
+use devts_fixtures::store::hosts::{kill_all, with_hosts};
+use devts_fixtures::store::ledger;
+use devts_fixtures::{MILLISECOND, SECOND, forward, slow_link};
 use devts_nodes::backup::{Backup, BackupError, Backups, Recovery};
 use devts_store::internal::{Download, Upload};
 use devts_store::{RemoteStore, Store, StoreHandle};
@@ -48,27 +51,13 @@ fn uploads(hosts: &[Machine]) -> usize {
     hosts.iter().flat_map(|host| host.disk().list()).filter(|name| name.contains("backup.received")).count()
 }
 
-fn kill(world: &World, hosts: &[Machine]) -> Result {
-    Ok(hosts.iter().try_for_each(|host| world.apply(&Fault::Kill { node: host.id() }))?)
-}
-
 pub(crate) fn throttle(world: &World, from: &Machine, to: &Machine, rate: u64) -> Result {
-    let from = from.id().into();
-    let to = to.id().into();
-    let latency = Duration::from_millis(1);
-    Ok(world.apply(&Fault::Slow {
-        from,
-        to,
-        both: true,
-        latency,
-        jitter: Duration::ZERO,
-        rate: Some(rate),
-    })?)
+    Ok(world.apply(&slow_link(from.id(), to.id(), MILLISECOND, Some(rate)))?)
 }
 
 /// Replaces the second and third instance by blank ones on the last two hosts.
 async fn lose_two_voters(world: &World, hosts: &[Machine], nodes: &mut Vec<Instance>) -> Result {
-    kill(world, &hosts[1..3])?;
+    kill_all(world, &hosts[1..3])?;
     world.sleep(3 * SECOND).await;
     nodes.truncate(1);
     nodes.extend(Instance::start_all(&hosts[3..]).await?);
@@ -114,7 +103,7 @@ fn new_store_starts_from_the_backup_in_its_directory() {
     with_hosts(2, async |world, hosts| {
         let (nodes, entries) = filled(hosts, 3, 10).await?;
         directory(&hosts[4], "store").open("backup")?.write_at(0, &remote(&nodes[2]).backup().await?)?;
-        kill(world, &hosts[..3])?;
+        kill_all(world, &hosts[..3])?;
         let new = try_join_all(hosts[3..].iter().map(|host| Instance::start_expecting(host, 2))).await?;
         assert_all_have(&new, &entries).await
     });
@@ -142,7 +131,7 @@ fn survivor_without_its_files_is_no_source_for_a_recovery() {
     with_hosts(4, async |world, hosts| {
         let (_nodes, _) = filled(hosts, 8, 30_000).await?;
         world.sleep(3 * SECOND).await;
-        kill(world, &hosts[..3])?;
+        kill_all(world, &hosts[..3])?;
         let survivor = hosts[0].start();
         directory(&survivor, "engine").remove(ledger::FILE)?;
         let nodes = Instance::start_all(&[survivor, hosts[3].clone(), hosts[4].clone()]).await?;
@@ -239,18 +228,14 @@ fn file_without_an_image_is_refused_if_it_has_changed_since_its_check() {
 struct BasicFile(Box<dyn File>, Shared<usize>);
 
 impl File for BasicFile {
+    forward!(0: set_len, sync);
+
     fn read(&self) -> io::Result<Vec<u8>> {
         self.1.with(|reads| *reads += 1);
         self.0.read()
     }
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.0.write_at(offset, bytes)
-    }
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
-    }
-    fn sync(&self) -> io::Result<()> {
-        self.0.sync()
     }
 }
 
@@ -323,7 +308,7 @@ fn upload_that_a_crash_has_interrupted_is_removed_at_the_next_start() {
     with_hosts(6, async |world, hosts| {
         let node = Instance::start_expecting(&hosts[0], 1).await?.store.node().clone();
         node.request(node.id(), Upload { offset: 0, bytes: "devts".into(), is_last: false }).await?;
-        kill(world, &hosts[..1])?;
+        kill_all(world, &hosts[..1])?;
         assert_eq!(uploads(hosts), 1);
         Instance::start_expecting(&hosts[0].start(), 1).await?;
         assert_eq!(uploads(hosts), 0);

@@ -1,11 +1,13 @@
 //! Commands, reads and restarts.
 
-use super::ledger::Ledger;
-use super::{Instance, directory, power_cycle};
-use crate::hosts::{SECOND, with_hosts};
+use super::Instance;
 use bytes::Bytes;
 use devts::Result;
-use devts_store::{At, DiskMachine, RemoteStore, Snapshot, Store, StoreError, StoreHandle};
+use devts_fixtures::disks::{directory, power_cycle};
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::store::ledger::{Command, Ledger, Release};
+use devts_fixtures::{SECOND, wait_while};
+use devts_store::{RemoteStore, Store, StoreError, StoreHandle};
 use futures_util::future::{join, try_join};
 use serde::{Deserialize, Serialize};
 
@@ -60,9 +62,7 @@ fn all_instances_can_be_replaced_one_by_one() {
         let mut new = Vec::new();
         for (old, host) in old.iter().zip([&hosts[3], &hosts[4], &world.machine("n6")]) {
             let node = Instance::start(host).await?;
-            while node.process.can_serve().is_err() {
-                world.sleep(SECOND / 10).await;
-            }
+            wait_while(world, SECOND / 10, || node.process.can_serve().is_err()).await;
             old.store.node().stop().await?;
             node.fill(1).await?;
             new.push(node);
@@ -113,38 +113,15 @@ fn the_manual_lists_the_gauges_of_a_disk_machine() {
     });
 }
 
-/// A release of the ledger with other commands.
-struct NextRelease(Ledger);
-
 #[derive(Serialize, Deserialize)]
 enum NewCommand {
     Blank { len: usize },
 }
 
-impl DiskMachine for NextRelease {
-    const NAME: &'static str = Ledger::NAME;
-    type Command = NewCommand;
-    type Reply = usize;
-
-    fn applied(&mut self) -> Result<Option<Vec<u8>>> {
-        self.0.applied()
-    }
-
-    fn apply(&mut self, batch: Vec<(NewCommand, At)>, position: &[u8]) -> Result<Vec<usize>> {
-        let batch = batch.into_iter().map(|(NewCommand::Blank { len }, at)| (vec![0; len].into(), at));
-        self.0.apply(batch.collect(), position)
-    }
-
-    fn sync(&mut self) -> Result {
-        self.0.sync()
-    }
-
-    fn snapshot(&mut self) -> Result<Snapshot> {
-        self.0.snapshot()
-    }
-
-    fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
-        self.0.install(snapshot, position)
+impl Command for NewCommand {
+    fn entry(self) -> Bytes {
+        let NewCommand::Blank { len } = self;
+        vec![0; len].into()
     }
 }
 
@@ -153,7 +130,7 @@ fn new_command_waits_until_all_nodes_are_upgraded() {
     with_hosts(8, async |world, hosts| {
         let nodes = Instance::start_all(&hosts[..3]).await?;
         nodes[0].read().await?;
-        let mut upgraded: Vec<StoreHandle<devts_store::OnDisk<NextRelease>>> = Vec::new();
+        let mut upgraded: Vec<StoreHandle<devts_store::OnDisk<Release<NewCommand>>>> = Vec::new();
         for (node, host) in nodes.iter().zip(hosts) {
             node.store.node().stop().await?;
             if let [first, _] = &upgraded[..] {
@@ -161,7 +138,7 @@ fn new_command_waits_until_all_nodes_are_upgraded() {
                 let reply = first.apply(NewCommand::Blank { len: 1 }).await;
                 assert_eq!(reply, Err(StoreError::Unresponsive { node: node.store.node().id() }));
             }
-            let machine = NextRelease(Ledger::open(directory(host, "engine"))?);
+            let machine = Release::of(Ledger::open(directory(host, "engine"))?);
             let store = Store::on(directory(host, "store")).disk_machine(machine);
             let node = devts::join("n1:4000,n2:4000", store).expect(3).bind(4000).runtime(host.clone());
             upgraded.push(StoreHandle::from(node.await?));

@@ -1,13 +1,12 @@
 //! The followers of a disk machine: those that keep up, were absent or are slow, and full disks.
 
 use crate::catch_up::{snapshots, traffic};
-use crate::hosts::SECOND;
-use crate::logs;
 use bytes::Bytes;
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::host::Mode;
 use devts::sim::{Fault, MachineId, Settings, Shared, SimCluster, World};
+use devts_fixtures::{Operate, SECOND, logs};
 use devts_store::{At, DiskMachine, OnDisk, Snapshot, Store, StoreHandle, status};
 use futures_util::future::try_join_all;
 use std::io::{self, ErrorKind};
@@ -89,8 +88,7 @@ fn with_trio(test: impl AsyncFnOnce(&Trio) -> Result) {
         async move { Result::Ok(process.join(Store::on(disk?).disk_machine(meter)).expect(3)) }
     });
     let run = async {
-        (0..3).try_for_each(|at| cluster.start(at))?;
-        world.sleep(10 * SECOND).await;
+        cluster.start_together(0..3, 10 * SECOND).await;
         let statuses = status(&cluster.node(0).unwrap()).await;
         let (id, _) = statuses.iter().find(|(_, status)| status.as_ref().unwrap().leads).unwrap();
         let leader = (0..3).find(|at| cluster.node(*at).unwrap().id() == *id).unwrap();
@@ -134,8 +132,7 @@ impl Trio {
 
     async fn restart_follower(&self) -> Result {
         self.power_off(self.follower);
-        self.cluster.start(self.follower)?;
-        self.world.sleep(10 * SECOND).await;
+        self.cluster.start_and_wait(self.follower, 10 * SECOND).await;
         Ok(())
     }
 

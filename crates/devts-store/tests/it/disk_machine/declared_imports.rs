@@ -1,13 +1,14 @@
 //! Which database becomes the initial state of a store, if the instances start with different files.
 
+use super::Instance;
 use super::backups::backups;
-use super::ledger::{self, Ledger};
-use super::{Instance, SYNC_BYTES, directory, power_cycle};
-use crate::hosts::{SECOND, with_hosts};
-use crate::logs;
 use bytes::Bytes;
 use devts::Result;
 use devts::sim::{Fault, Machine, World};
+use devts_fixtures::disks::{SYNC_BYTES, directory, power_cycle};
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::store::ledger::{self, Ledger};
+use devts_fixtures::{SECOND, logs, wait_while};
 use futures_util::future::{Either, select, try_join_all};
 use std::pin::pin;
 
@@ -83,9 +84,7 @@ fn imports_that_differ_stop_the_first_start_until_one_is_chosen() {
 async fn cut_off_founder(world: &World, hosts: &[Machine], starts: [Start; 4]) -> Result<Vec<Instance>> {
     hosts.iter().for_each(|host| host.disk().set_speed(Some(SYNC_BYTES * 50)));
     let nodes = start_all(hosts, &starts).await?;
-    while logs::count("bootstrapping a new store") == 0 {
-        world.sleep(SECOND / 1000).await;
-    }
+    wait_while(world, SECOND / 1000, || logs::count("bootstrapping a new store") == 0).await;
     for (node, host) in nodes.iter().zip(hosts) {
         if let Either::Left((Ok(_), _)) = select(pin!(node.store.id()), world.sleep(SECOND / 1000)).await {
             world.apply(&Fault::isolate(host.id(), hosts.len()))?;

@@ -1,11 +1,13 @@
 //! Restores that a machine refuses, or whose command disappears.
 
+use super::Instance;
 use super::backups::{assert_all_have, backups, filled};
-use super::ledger::Ledger;
-use super::{Instance, directory, power_cycle};
-use crate::hosts::{SECOND, with_hosts};
 use devts::sim::{Machine, Shared, World};
 use devts::{Error, Result};
+use devts_fixtures::disks::{directory, power_cycle};
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::store::ledger::Ledger;
+use devts_fixtures::{SECOND, wait_while};
 use devts_nodes::backup::Backups;
 use devts_store::{Store, StoreHandle};
 use futures_util::future::{select, try_join_all};
@@ -20,9 +22,7 @@ fn has_given_up_its_replica(host: &Machine) -> bool {
 }
 
 async fn until(world: &World, has_happened: impl Fn() -> bool) {
-    while !has_happened() {
-        world.sleep(Duration::from_micros(100)).await;
-    }
+    wait_while(world, Duration::from_micros(100), || !has_happened()).await;
 }
 
 #[test]

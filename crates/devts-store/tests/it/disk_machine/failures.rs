@@ -1,9 +1,10 @@
 //! Errors and panics of a disk machine.
 
-use super::{Instance, leader, power_cycle};
-use crate::hosts::{SECOND, with_hosts};
-use crate::logs;
+use super::{Instance, leader};
 use devts::{Error, Result};
+use devts_fixtures::disks::power_cycle;
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::{SECOND, logs};
 use devts_store::StoreError;
 use std::io::{self, ErrorKind};
 
@@ -47,7 +48,6 @@ fn machine_with_a_full_disk_waits_for_free_space() {
 #[test]
 fn failing_snapshot_is_logged_and_retried_and_stops_no_node() {
     with_hosts(3, async |world, hosts| {
-        logs::capture();
         let nodes = Instance::start_all(&hosts[..3]).await?;
         nodes[0].fill(1).await?;
         world.sleep(SECOND).await;

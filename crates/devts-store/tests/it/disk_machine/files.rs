@@ -1,13 +1,14 @@
 //! Files of a disk machine that do not match the Raft log next to them.
 
-use super::ledger::{self, FILE, Hook, Ledger};
-use super::{Instance, UNTIL_SYNCED, directory, power_cycle, wipe};
-use crate::hosts::with_hosts;
-use crate::logs;
+use super::{Instance, UNTIL_SYNCED};
 use devts::data::DataError;
 use devts::errors::JoinError;
 use devts::sim::{self, World};
 use devts::{Error, Result};
+use devts_fixtures::disks::{directory, power_cycle, wipe};
+use devts_fixtures::logs;
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::store::ledger::{self, FILE, Hook, Ledger};
 use devts_store::StoreError;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -169,7 +170,6 @@ fn database_that_is_copied_in_after_an_incomplete_first_start_is_imported() {
 #[test]
 fn database_that_is_too_late_for_the_first_start_is_replaced_with_a_warning() {
     with_hosts(7, async |_, hosts| {
-        logs::capture();
         Instance::start_all(&hosts[..3]).await?[0].store.apply("tea".into()).await?;
         assert_eq!(Instance::start(&hosts[3]).await?.read().await?, ["tea"]);
         assert_eq!(logs::count("A database is imported only"), 0);
@@ -212,7 +212,6 @@ async fn start_with_failing_snapshot(host: &sim::Machine, readable: usize) -> Re
 #[test]
 fn node_starts_with_a_warning_if_its_first_snapshot_has_no_readable_record() {
     with_hosts(9, async |_, hosts| {
-        logs::capture();
         let node = start_with_failing_snapshot(&hosts[0], 0).await?;
         assert_eq!(node.store.apply("milk".into()).await?, 3);
         assert!(logs::lines("they count as empty")[0].contains("no such table"));

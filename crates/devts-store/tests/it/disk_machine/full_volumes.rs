@@ -1,12 +1,12 @@
 //! A store whose data fills the volumes of its instances.
 
-use super::directory;
-use crate::hosts::{SECOND, with_hosts};
-use crate::logs;
 use bytes::Bytes;
 use devts::rt::File;
 use devts::sim::{self, Shared, World};
 use devts::{Process, Result};
+use devts_fixtures::disks::directory;
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::{SECOND, logs};
 use devts_store::{At, DiskMachine, Machine, OnDisk, Snapshot, Store, StoreError, StoreHandle};
 use futures_util::future::{join, join_all, try_join_all};
 use serde::{Deserialize, Serialize};
@@ -250,7 +250,7 @@ impl Machine for Heap {
 fn machine_in_memory_takes_writes_again_after_a_deletion() {
     with_hosts(5, async |world, hosts| {
         hosts.iter().for_each(|host| host.disk().set_capacity(Some(VOLUME)));
-        let stores = crate::hosts::start_all::<Heap>(&hosts[..3]).await?;
+        let stores = devts_fixtures::store::hosts::start_all::<Heap>(&hosts[..3]).await?;
         let insert = || stores[0].apply(Edit::Insert(vec![7; ROW].into()));
         for _ in 0..2 {
             let mut inserted = 0;

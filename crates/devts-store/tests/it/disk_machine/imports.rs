@@ -1,11 +1,13 @@
 //! A database that no command has touched is saved before anything replaces it.
 
+use super::Instance;
 use super::backups::backups;
-use super::ledger::{self, Hook, Ledger};
-use super::{Instance, directory};
-use crate::hosts::{SECOND, with_hosts};
 use devts::sim::{Machine, Shared};
 use devts::{Error, Result};
+use devts_fixtures::SECOND;
+use devts_fixtures::disks::directory;
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::store::ledger::{self, Hook, Ledger};
 use devts_nodes::backup::Backup;
 use std::io;
 use std::sync::Arc;

@@ -1,12 +1,13 @@
 //! Very large records, very slow commands, and an import on an instance that cannot found the store.
 
+use super::Instance;
 use super::backups::backups;
-use super::ledger::{self, Ledger};
-use super::{Instance, directory, hang_once};
-use crate::hosts::{SECOND, with_hosts};
-use crate::logs;
 use crate::placement::own_status;
 use bytes::Bytes;
+use devts_fixtures::disks::{directory, hang_once};
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::store::ledger::{self, Ledger};
+use devts_fixtures::{SECOND, logs};
 use devts_store::{Store, StoreError};
 
 #[test]
@@ -43,7 +44,6 @@ fn slow_command_returns_its_reply_within_a_longer_timeout() {
 #[test]
 fn database_on_a_non_voter_keeps_an_empty_store_from_starting() {
     with_hosts(3, async |_, hosts| {
-        logs::capture();
         ledger::write(&*directory(&hosts[3], "engine"), None, &["imported".into()])?;
         let ledger = Ledger::open(directory(&hosts[3], "engine"))?;
         let store = Store::on(directory(&hosts[3], "store")).disk_machine(ledger);

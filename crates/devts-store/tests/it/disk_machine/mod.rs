@@ -9,7 +9,6 @@ mod failures;
 mod files;
 mod full_volumes;
 mod imports;
-pub(crate) mod ledger;
 mod limits;
 mod old_binaries;
 mod oversized_commands;
@@ -19,22 +18,18 @@ mod slowness;
 mod status;
 mod transfers;
 
-use crate::hosts::SECOND;
-use crate::load::Outcome;
-use crate::overload::outcome;
 use bytes::Bytes;
-use devts::rt::{Disk, Runtime};
-use devts::sim::{self, Fault, Shared, World};
+use devts::sim::{self, Shared, World};
 use devts::{Builder, Process, Result};
+use devts_fixtures::disks::{SYNC_BYTES, directory};
+use devts_fixtures::load::Outcome;
+use devts_fixtures::store::ledger::{COSTLY, Hook, Ledger};
+use devts_fixtures::store::workload::outcome;
+use devts_fixtures::{SECOND, gauge};
 use devts_store::{OnDisk, Store, StoreError, StoreHandle};
 use futures_util::future::try_join_all;
-use ledger::{COSTLY, Hook, Ledger};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
-
-/// The bytes that the simulated disk charges for an fsync.
-pub(crate) const SYNC_BYTES: u64 = 4096;
 
 /// After this time, every machine has synced the commands that it has applied.
 pub(crate) const UNTIL_SYNCED: Duration = Duration::from_secs(11);
@@ -99,8 +94,7 @@ impl Instance {
     }
 
     pub(crate) async fn gauge(&self, name: &str) -> u64 {
-        let gauges = self.store.node().stats().await.unwrap().gauges;
-        gauges.iter().find(|gauge| gauge.name == name).map_or(0, |gauge| gauge.value)
+        gauge(self.store.node(), name).await.unwrap_or(0)
     }
 
     /// Returns the problem in the status of this instance.
@@ -149,39 +143,6 @@ impl Instance {
 /// Appends a [`COSTLY`] entry.
 pub(crate) async fn add_costly(store: &StoreHandle<OnDisk<Ledger>>) -> Outcome {
     outcome(store.apply(COSTLY.into()).await)
-}
-
-/// Makes each fsync of a host take this many milliseconds.
-pub(crate) fn set_sync_time(host: &sim::Machine, millis: u64) {
-    host.disk().set_speed(Some(SYNC_BYTES * 1000 / millis));
-}
-
-pub(crate) fn directory(host: &sim::Machine, name: &str) -> Arc<dyn Disk> {
-    Runtime::disk(host, name.as_ref()).unwrap()
-}
-
-pub(crate) fn wipe(host: &sim::Machine, name: &str) {
-    let disk = directory(host, name);
-    disk.list().unwrap().iter().for_each(|file| disk.remove(file).unwrap());
-    disk.sync().unwrap();
-}
-
-/// Returns a hook whose first call takes this long in virtual time, in which the disk serves the journal too.
-pub(crate) fn hang_once(host: &sim::Machine, seconds: u64) -> impl Fn() -> Result + Send + Sync + use<> {
-    const SYNCS_PER_SECOND: u64 = 1000;
-    host.disk().set_speed(Some(SYNC_BYTES * SYNCS_PER_SECOND));
-    let file = host.disk().open("busy").unwrap();
-    let has_hung = AtomicBool::new(false);
-    move || {
-        let syncs = if has_hung.swap(true, Relaxed) { 0 } else { seconds * SYNCS_PER_SECOND };
-        Ok((0..syncs).try_for_each(|_| file.sync())?)
-    }
-}
-
-/// Cuts the power of a host, and boots it without starting a node.
-pub(crate) fn power_cycle(world: &World, host: &sim::Machine) -> sim::Machine {
-    world.apply(&Fault::power_off(host.id())).unwrap();
-    host.start()
 }
 
 /// Waits for a leader, and returns its index.

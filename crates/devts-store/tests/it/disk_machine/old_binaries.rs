@@ -1,17 +1,14 @@
 //! A binary that starts on files with the effect of a command which it does not know.
 
-use super::directory;
-use super::ledger::Ledger;
-use crate::hosts::{SECOND, with_hosts};
-use crate::logs;
-use bytes::Bytes;
 use devts::Result;
 use devts::sim::Machine;
-use devts_store::{At, DiskMachine, OnDisk, Snapshot, Store, StoreHandle};
+use devts_fixtures::disks::directory;
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::store::ledger::{Command, Ledger, Release};
+use devts_fixtures::{SECOND, logs};
+use devts_store::{OnDisk, Store, StoreHandle};
 use futures_util::future::try_join_all;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::marker::PhantomData;
 
 const WARNING: &str = "this binary does not know";
 
@@ -33,43 +30,14 @@ enum Third {
     Audit,
 }
 
-trait Command: Serialize + DeserializeOwned + Send + Sync + 'static {}
-
-impl<C: Serialize + DeserializeOwned + Send + Sync + 'static> Command for C {}
-
-/// A ledger with an empty entry for each command of the type `C`.
-struct Release<C>(Ledger, PhantomData<C>);
-
-impl<C: Command> DiskMachine for Release<C> {
-    const NAME: &'static str = "ledger";
-    type Command = C;
-    type Reply = usize;
-
-    fn applied(&mut self) -> Result<Option<Vec<u8>>> {
-        self.0.applied()
-    }
-
-    fn apply(&mut self, batch: Vec<(C, At)>, position: &[u8]) -> Result<Vec<usize>> {
-        self.0.apply(batch.into_iter().map(|(_, at)| (Bytes::new(), at)).collect(), position)
-    }
-
-    fn sync(&mut self) -> Result {
-        self.0.sync()
-    }
-
-    fn snapshot(&mut self) -> Result<Snapshot> {
-        self.0.snapshot()
-    }
-
-    fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
-        self.0.install(snapshot, position)
-    }
-}
+impl Command for First {}
+impl Command for Second {}
+impl Command for Third {}
 
 type Handle<C> = StoreHandle<OnDisk<Release<C>>>;
 
 async fn start<C: Command>(host: &Machine) -> Result<Handle<C>> {
-    let machine = Release(Ledger::open(directory(host, "engine"))?, PhantomData);
+    let machine = Release::of(Ledger::open(directory(host, "engine"))?);
     let store = Store::on(directory(host, "store")).disk_machine(machine);
     let node = devts::join("n1:4000,n2:4000,n3:4000", store).expect(3).bind(4000).runtime(host.clone());
     let store: Handle<C> = node.await?.into();
@@ -86,7 +54,6 @@ async fn restart<Old: Command, New: Command>(old: &Handle<Old>, host: &Machine) 
 #[test]
 fn binary_warns_once_if_it_is_missing_an_applied_command_that_a_peer_has() {
     with_hosts(1, async |world, hosts| {
-        logs::capture();
         let first = try_join_all(hosts[..3].iter().map(start::<First>)).await?;
         first[0].apply(First::Deposit).await?;
         let mut second: Vec<Handle<Second>> = Vec::new();

@@ -1,11 +1,12 @@
 //! A committed command for which the volumes are too small.
 
-use super::ledger::{Ledger, POISON};
-use super::{Instance, directory, leader, power_cycle};
-use crate::hosts::{SECOND, with_hosts};
-use crate::logs;
+use super::{Instance, leader};
 use devts::Result;
 use devts::sim::Machine;
+use devts_fixtures::disks::{directory, power_cycle};
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::store::ledger::{Ledger, POISON};
+use devts_fixtures::{SECOND, logs};
 use futures_util::future::{join_all, try_join_all};
 use std::io::{self, ErrorKind};
 
@@ -33,7 +34,6 @@ async fn start_skipping(host: &Machine, id: u64) -> Result<Instance> {
 #[test]
 fn command_that_fits_on_no_volume_is_named_and_can_be_given_up() {
     with_hosts(1, async |world, hosts| {
-        logs::capture();
         // The store has already reported another problem, which must not hide this one.
         let mut nodes = Instance::start_all(&hosts[..3]).await?;
         leader(world, &nodes).await;
@@ -60,7 +60,6 @@ fn command_that_fits_on_no_volume_is_named_and_can_be_given_up() {
 #[test]
 fn command_that_only_one_volume_is_too_small_for_is_not_offered_for_skipping() {
     with_hosts(2, async |world, hosts| {
-        logs::capture();
         let nodes = Instance::start_all(&hosts[..3]).await?;
         nodes[0].read().await?;
         nodes[0].before(POISON, no_space);

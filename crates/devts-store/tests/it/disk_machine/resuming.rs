@@ -1,16 +1,17 @@
 //! Transfers over a link that is away for 8 s in every 30 s.
 
 use super::backups::{assert_all_have, filled, throttle};
-use super::{Instance, leader, power_cycle};
-use crate::hosts::{SECOND, start, start_all, with_hosts};
-use crate::logs;
+use super::{Instance, leader};
 use bytes::Bytes;
 use devts::Result;
 use devts::sim::{Fault, Machine, World};
+use devts_fixtures::disks::power_cycle;
+use devts_fixtures::nodes::Operator;
+use devts_fixtures::store::hosts::{start, start_all, with_hosts};
+use devts_fixtures::store::machines::Book;
+use devts_fixtures::{SECOND, logs};
 use devts_nodes::backup::Backups;
-use devts_store::At;
 use futures_util::future::{Either, select};
-use serde::{Deserialize, Serialize};
 use std::pin::pin;
 
 /// Runs `work` while the links between the fourth host and the first three are slow and keep failing.
@@ -69,32 +70,19 @@ fn sender_does_not_wait_for_the_link_of_a_receiver_that_has_restarted() {
     });
 }
 
-#[derive(Default, Serialize, Deserialize)]
-struct Blobs(Vec<Bytes>);
-
-impl devts_store::Machine for Blobs {
-    const NAME: &'static str = "blobs";
-    type Command = Bytes;
-    type Reply = ();
-
-    fn apply(&mut self, blob: Bytes, _: &mut At) {
-        self.0.push(blob);
-    }
-}
-
 #[test]
 fn snapshot_of_a_machine_in_memory_continues_where_it_was_cut_off() {
     with_hosts(2, async |world, hosts| {
-        let stores = start_all::<Blobs>(&hosts[..3]).await?;
+        let stores = start_all::<Book>(&hosts[..3]).await?;
         let blobs = Vec::from_iter((0..20).map(|number| Bytes::from(vec![number; 100_000])));
         for blob in &blobs {
             stores[0].apply(blob.clone()).await?;
         }
         logs::capture();
         let join = async {
-            let new = start::<Blobs>(&hosts[3]).await?;
+            let new = start::<Book>(&hosts[3]).await?;
             loop {
-                if let Ok(found) = new.read_local(|blobs| blobs.0.clone()).await {
+                if let Ok(found) = new.read_local(|book| book.0.clone()).await {
                     return Ok(found);
                 }
             }
@@ -104,11 +92,6 @@ fn snapshot_of_a_machine_in_memory_continues_where_it_was_cut_off() {
         Ok(())
     });
 }
-
-struct Operator;
-
-#[devts::node("operator")]
-impl devts::Node for Operator {}
 
 #[test]
 #[ignore = "slow"]

@@ -1,11 +1,12 @@
 //! Files of a disk machine that are ahead of their Raft log, after a restart or because it was rolled back.
 
 use super::files::fill_past_a_checkpoint;
-use super::{Instance, UNTIL_SYNCED, directory, power_cycle, wipe};
-use crate::hosts::{SECOND, with_hosts};
-use crate::logs;
+use super::{Instance, UNTIL_SYNCED};
 use devts::Result;
 use devts::sim::{Machine, World};
+use devts_fixtures::disks::{directory, power_cycle, wipe};
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::{SECOND, logs};
 use devts_nodes::backup::Backups;
 use devts_store::internal::Download;
 use devts_store::{RemoteStore, StoreError};
@@ -153,7 +154,6 @@ async fn leave_one_behind(world: &World, hosts: &[Machine]) -> Result<(Instance,
 #[ignore = "slow"]
 fn leader_does_not_send_files_that_are_ahead_of_its_rolled_back_log() {
     with_hosts(3, async |world, hosts| {
-        logs::capture();
         let (first, behind) = leave_one_behind(world, hosts).await?;
         let volumes = [Volume::of(&hosts[0]), Volume::of(&hosts[2])];
         append(world, &first, "rolled back", 30).await?;
@@ -176,7 +176,6 @@ fn leader_does_not_send_files_that_are_ahead_of_its_rolled_back_log() {
 #[test]
 fn restarted_leader_sends_a_snapshot_to_the_follower_that_it_needs_for_a_quorum() {
     with_hosts(4, async |world, hosts| {
-        logs::capture();
         let (first, behind) = leave_one_behind(world, hosts).await?;
         append(world, &first, "last", 1).await?;
         let [leader, _] = [0, 2].map(|index| power_cycle(world, &hosts[index]));

@@ -1,8 +1,9 @@
 //! A disk machine that is slower than the Raft log.
 
 use super::{Instance, leader};
-use crate::hosts::{SECOND, with_hosts};
 use devts::sim::{self, Shared};
+use devts_fixtures::SECOND;
+use devts_fixtures::store::hosts::with_hosts;
 use devts_store::StoreError;
 use futures_util::future::{join, join_all};
 

@@ -1,9 +1,11 @@
 //! What the status and the metrics say about the replicas of a disk machine.
 
 use super::backups::throttle;
-use super::{Instance, directory, hang_once, leader};
-use crate::hosts::{SECOND, with_hosts};
+use super::{Instance, leader};
 use devts::sim::{Fault, Machine};
+use devts_fixtures::SECOND;
+use devts_fixtures::disks::{directory, hang_once};
+use devts_fixtures::store::hosts::with_hosts;
 use devts_store::internal::{Health, ReplicaOverview, Role, StoreOverview, status_within};
 
 async fn overview(node: &Instance) -> StoreOverview {

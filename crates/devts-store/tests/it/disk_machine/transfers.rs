@@ -1,10 +1,11 @@
 //! Snapshots of a disk machine that are slow or interrupted.
 
-use super::{Instance, directory, leader, power_cycle};
-use crate::hosts::{SECOND, with_hosts};
-use crate::logs;
+use super::{Instance, leader};
 use devts::sim::{self, Fault, World};
 use devts::{Error, Result};
+use devts_fixtures::disks::{directory, power_cycle};
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::{MILLISECOND, SECOND, logs, slow_one_way, wait_while};
 use std::time::Duration;
 
 /// Starts three nodes with 2 MB, and a fourth that needs 50 s to receive them.
@@ -14,17 +15,7 @@ async fn join_slowly(world: &World, hosts: &[sim::Machine]) -> Result<(Vec<Insta
     world.sleep(2 * SECOND).await;
     logs::capture();
     for host in &hosts[..3] {
-        let from = host.id().into();
-        let to = hosts[3].id().into();
-        let latency = Duration::from_millis(1);
-        world.apply(&Fault::Slow {
-            from,
-            to,
-            both: false,
-            latency,
-            jitter: Duration::ZERO,
-            rate: Some(40_000),
-        })?;
+        world.apply(&slow_one_way(host.id(), hosts[3].id(), MILLISECOND, Some(40_000)))?;
     }
     Ok((nodes, Instance::start(&hosts[3]).await?))
 }
@@ -97,9 +88,7 @@ fn transfer_to_a_full_disk_frees_its_files_and_is_repeated() {
     with_hosts(3, async |world, hosts| {
         hosts[3].disk().set_capacity(Some(500_000));
         let (_nodes, new) = join_slowly(world, hosts).await?;
-        while logs::count("cannot write it to the store's directory") == 0 {
-            world.sleep(SECOND).await;
-        }
+        wait_while(world, SECOND, || logs::count("cannot write it to the store's directory") == 0).await;
         assert!(!has_spooled_files(&hosts[3]));
         hosts[3].disk().set_capacity(None);
         world.sleep(70 * SECOND).await;

@@ -7,13 +7,12 @@
 //! By default the tests sample the cases. `DEVTS_SIM_RUNS` sets how many, up to all of them.
 
 use super::{Shape, supervise};
-use crate::hosts::SECOND;
-use crate::logs;
-use crate::recovery::wait_until_all_work;
-use crate::trail::Trail;
 use devts::Result;
 use devts::sim::host::{Mode, What};
 use devts::sim::{Fault, MachineId, Settings, SimCluster, World};
+use devts_fixtures::store::recovery::wait_until_all_work;
+use devts_fixtures::store::trail::Trail;
+use devts_fixtures::{Operate, SECOND, logs, wait_while};
 use devts_nodes::backup::Backups;
 use devts_store::internal::attempt;
 use devts_store::{Store, StoreHandle};
@@ -102,14 +101,13 @@ impl Case {
 }
 
 fn store(cluster: &Cluster, index: usize) -> StoreHandle<Trail> {
-    cluster.node(index).expect("the node is running").into()
+    cluster.handle(index).into()
 }
 
 /// Starts the voters, with the first as their leader, and then the other nodes.
 async fn prepare(cluster: &Cluster, shape: Shape) -> Result {
     let world = cluster.world();
-    (0..shape.voters).try_for_each(|index| cluster.start(index))?;
-    world.sleep(4 * SECOND).await;
+    cluster.start_together(0..shape.voters, 4 * SECOND).await;
     store(cluster, 0).apply(KEPT).await?;
     store(cluster, 0).take_leadership().await?;
     (shape.voters..shape.nodes()).try_for_each(|index| cluster.start(index))?;
@@ -153,9 +151,7 @@ async fn start_far_spares(cluster: &Cluster, shape: Shape) -> Result {
     let ids = |nodes: Range<usize>| Vec::from_iter(nodes.map(MachineId));
     cluster.apply(&Fault::slow(ids(0..shape.voters), ids(spares.clone()), FAR))?;
     spares.clone().try_for_each(|index| cluster.start(index))?;
-    while spares.clone().any(|index| cluster.node(index).is_none()) {
-        cluster.world().sleep(FAR).await;
-    }
+    wait_while(cluster.world(), FAR, || spares.clone().any(|index| cluster.node(index).is_none())).await;
     Ok(())
 }
 

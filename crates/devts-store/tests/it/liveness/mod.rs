@@ -3,10 +3,10 @@
 mod every_step;
 pub(crate) mod random;
 
-use crate::trail::Trail;
 use devts::Builder;
 use devts::errors::JoinError;
 use devts::sim::{Place, SimCluster};
+use devts_fixtures::store::trail::Trail;
 use devts_store::Store;
 
 /// The nodes of a store. The voters come first, then the spares, and then the non-voters.

@@ -1,11 +1,11 @@
 //! Stores of random shapes, under random faults, graceful stops and moves of the leadership.
 
 use super::{Shape, supervise};
-use crate::hosts::SECOND;
-use crate::recovery::must_recover;
-use crate::trail::{Trail, pipeline};
 use devts::Result;
 use devts::sim::{Faults, Run, Shared, Sim, seeds};
+use devts_fixtures::SECOND;
+use devts_fixtures::store::recovery::must_recover;
+use devts_fixtures::store::trail::{Trail, pipeline};
 use devts_store::{Check, Store, StoreHandle};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;

@@ -1,11 +1,12 @@
 //! A store that gets more commands than its machine can apply refuses only the excess.
 
-use crate::disk_machine::{Instance, add_costly, hang_once, set_sync_time};
-use crate::hosts::{SECOND, with_hosts};
-use crate::load::{Outcome, offer};
-use crate::logs;
+use crate::disk_machine::{Instance, add_costly};
 use devts::Result;
 use devts::sim::{Fault, Machine, World};
+use devts_fixtures::disks::{hang_once, set_sync_time};
+use devts_fixtures::load::{Outcome, offer};
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::{SECOND, logs};
 use futures_util::future::{join, join_all};
 
 /// The commands per second that each machine applies.

@@ -1,13 +1,16 @@
 //! The excess of one node costs only that node, whether it is a replica or the client of one.
 
-use super::cpu::compute;
-use super::{disk_machine, memory, outcome, remote};
-use crate::disk_machine::ledger::COSTLY;
-use crate::disk_machine::{Instance, add_costly, hang_once, set_sync_time};
-use crate::hosts::{SECOND, with_hosts};
-use crate::load::{Outcome, offer};
+use super::{disk_machine, memory, remote};
+use crate::disk_machine::{Instance, add_costly};
 use devts::Result;
 use devts::sim::{Machine, World};
+use devts_fixtures::SECOND;
+use devts_fixtures::cpu::compute;
+use devts_fixtures::disks::{hang_once, set_sync_time};
+use devts_fixtures::load::{Outcome, offer};
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::store::ledger::COSTLY;
+use devts_fixtures::store::workload::outcome;
 use devts_store::RemoteStore;
 use futures_util::future::{Either, join, join_all, select};
 use futures_util::{StreamExt, stream};

@@ -1,9 +1,11 @@
 //! Writes to the map, of which a node has only a limited number in flight.
 
-use super::{assert_reports_overload, assert_survives_rush, outcome};
+use super::{assert_reports_overload, assert_survives_rush};
 use crate::disk_machine::{Instance, leader};
-use crate::hosts::{SECOND, with_hosts};
 use devts::sim::Fault;
+use devts_fixtures::SECOND;
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::store::workload::outcome;
 use devts_store::StoreError;
 use futures_util::future::{join, join_all, try_join_all};
 

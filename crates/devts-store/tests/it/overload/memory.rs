@@ -1,12 +1,14 @@
 //! The commands and reads of a machine in memory, which share their thread with Raft.
 
-use super::cpu::{Cpu, compute};
-use super::{assert_reports_overload, assert_survives_rush, outcome};
-use crate::disk_machine::directory;
-use crate::hosts::{SECOND, with_hosts};
-use crate::load::Outcome;
+use super::{assert_reports_overload, assert_survives_rush};
 use devts::Result;
 use devts::sim::{self, Fault, Shared, World};
+use devts_fixtures::SECOND;
+use devts_fixtures::cpu::{Cpu, compute};
+use devts_fixtures::disks::directory;
+use devts_fixtures::load::Outcome;
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::store::workload::outcome;
 use devts_store::internal::urgent;
 use devts_store::{At, Machine, Store, StoreHandle};
 use futures_channel::oneshot;

@@ -1,6 +1,5 @@
 //! A store that gets more calls than it can serve refuses only the excess, whatever their kind.
 
-pub(crate) mod cpu;
 pub(crate) mod disk_machine;
 mod fairness;
 mod map;
@@ -8,21 +7,11 @@ mod memory;
 mod random;
 pub(crate) mod remote;
 
-use crate::hosts::SECOND;
-use crate::load::{Outcome, offer};
-use crate::logs;
 use devts::Cluster;
 use devts::sim::World;
-use devts_store::{StoreError, status};
-
-pub(crate) fn outcome<T>(result: Result<T, StoreError>) -> Outcome {
-    match result {
-        Ok(_) => Outcome::Served,
-        Err(StoreError::Busy) => Outcome::Busy,
-        Err(StoreError::Unknown | StoreError::Stopped) => Outcome::Unknown,
-        Err(_) => Outcome::OtherError,
-    }
-}
+use devts_fixtures::load::{Outcome, offer};
+use devts_fixtures::{SECOND, logs};
+use devts_store::status;
 
 /// Offers `factor` times the calls per second of `capacity` for 30 s, and then a light load.
 async fn assert_survives_rush(

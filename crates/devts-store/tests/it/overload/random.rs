@@ -1,15 +1,15 @@
 //! Slow disks, slow engines and rushes at random, among the usual faults.
 
-use super::outcome;
-use crate::disk_machine::ledger::{COSTLY, Hook, Ledger};
-use crate::disk_machine::set_sync_time;
-use crate::hosts::SECOND;
-use crate::load::Outcome;
-use crate::recovery::wait_until_all_work;
 use bytes::Bytes;
 use devts::errors::JoinError;
 use devts::sim::{Faults, Place, Run, Shared, Sim, seeds};
 use devts::{Builder, Result};
+use devts_fixtures::SECOND;
+use devts_fixtures::disks::set_sync_time;
+use devts_fixtures::load::Outcome;
+use devts_fixtures::store::ledger::{COSTLY, Hook, Ledger};
+use devts_fixtures::store::recovery::wait_until_all_work;
+use devts_fixtures::store::workload::outcome;
 use devts_store::{OnDisk, Store, StoreHandle, status};
 use futures_util::future::{join3, select};
 use std::collections::BTreeMap;

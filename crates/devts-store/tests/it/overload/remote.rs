@@ -3,14 +3,15 @@
 use super::assert_survives_rush;
 use super::disk_machine::{CAPACITY, start};
 use crate::disk_machine::leader;
-use crate::disk_machine::ledger::COSTLY;
-use crate::hosts::{SECOND, with_hosts};
-use crate::load::Outcome;
 use bytes::Bytes;
 use devts::errors::RequestError;
 use devts::sim::{Fault, Machine};
 use devts::toolkit::to_cbor;
 use devts::{Process, Result};
+use devts_fixtures::SECOND;
+use devts_fixtures::load::Outcome;
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::store::ledger::COSTLY;
 use devts_store::{RemoteStore, status};
 use futures_util::future::{join, join_all, try_join_all};
 

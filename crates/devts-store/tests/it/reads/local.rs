@@ -1,9 +1,10 @@
 //! `read_local` runs in the caller's task when it can, and behaves as if it were a turn.
 
-use crate::hosts::{SECOND, start, start_all, with_hosts};
-use crate::trail::Trail;
 use devts::Result;
 use devts::sim::{Fault, World};
+use devts_fixtures::SECOND;
+use devts_fixtures::store::hosts::{start, start_all, with_hosts};
+use devts_fixtures::store::trail::Trail;
 use devts_store::{StoreError, StoreHandle};
 use futures_util::FutureExt;
 

@@ -1,13 +1,13 @@
 //! Overlapping reads and commands on slow disks and links, while hosts lose power and votes move.
 
-use crate::disk_machine::SYNC_BYTES;
-use crate::hosts::SECOND;
 use crate::liveness::random::{draw_shape, operate};
 use crate::liveness::supervise;
-use crate::recovery::must_recover;
-use crate::trail::{Trail, pipeline};
 use devts::Result;
 use devts::sim::{Faults, Run, Shared, Sim, seeds};
+use devts_fixtures::SECOND;
+use devts_fixtures::disks::SYNC_BYTES;
+use devts_fixtures::store::recovery::must_recover;
+use devts_fixtures::store::trail::{Trail, pipeline};
 use devts_store::{Check, Store, StoreHandle};
 use futures_util::future::{join, join_all};
 use std::time::Duration;

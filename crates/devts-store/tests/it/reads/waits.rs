@@ -1,14 +1,14 @@
 //! Counts the fsyncs and the round trips that a call waits for, in virtual time.
 
-use crate::disk_machine::set_sync_time;
-use crate::hosts::{SECOND, with_hosts};
-use crate::load::{Outcome, offer};
-use crate::overload::outcome;
-use crate::trail::Trail;
 use devts::Result;
-use devts::rt::Runtime;
 use devts::sim::{Fault, Machine, World};
-use devts_store::{Store, StoreHandle};
+use devts_fixtures::SECOND;
+use devts_fixtures::disks::set_sync_time;
+use devts_fixtures::load::{Outcome, offer};
+use devts_fixtures::store::hosts::{start_among, with_hosts};
+use devts_fixtures::store::trail::Trail;
+use devts_fixtures::store::workload::outcome;
+use devts_store::StoreHandle;
 use futures_util::future::{join, try_join_all};
 use std::time::Duration;
 
@@ -17,11 +17,7 @@ const SLOW: Duration = Duration::from_millis(100);
 
 /// Starts one voter on each host. The first one leads.
 async fn start(world: &World, hosts: &[Machine]) -> Result<Vec<StoreHandle<Trail>>> {
-    let start = async |host: &Machine| {
-        let store = Store::on(Runtime::disk(host, "store".as_ref())?).machine::<Trail>();
-        let node = devts::join("n1:4000,n2:4000,n3:4000", store).expect(hosts.len()).bind(4000);
-        Result::Ok(StoreHandle::from(node.runtime(host.clone()).await?))
-    };
+    let start = |host| start_among::<Trail>(host, "n1:4000,n2:4000,n3:4000", hosts.len());
     let stores = try_join_all(hosts.iter().map(start)).await?;
     stores[0].take_leadership().await?;
     world.sleep(2 * SECOND).await;

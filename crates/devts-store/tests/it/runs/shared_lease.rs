@@ -1,9 +1,9 @@
 //! Tests schedules that share a lease, and due times that fall into a takeover.
 
-use super::{Attempts, NIGHTLY, SECOND, at, due_times, runs, schedule, simulate, spawn, stop, totals};
-use crate::logs;
+use super::{Attempts, NIGHTLY, at, due_times, runs, schedule, simulate, spawn, stop, totals};
 use devts::Error;
 use devts::sim::{Fault, MachineId, Run};
+use devts_fixtures::{SECOND, logs};
 use devts_store::{Missed, Schedule, Store};
 
 /// Due together with `NIGHTLY`.

@@ -1,11 +1,11 @@
 //! Tests that a wrong wall clock consumes no due times.
 
-use super::{SECOND, START, at, runs, schedule, totals};
-use crate::logs;
-use crate::stores::{leader, start, store_on};
-use crate::workload::completes_within;
+use super::{START, at, runs, schedule, totals};
 use devts::Result;
 use devts::sim::{Fault, MachineId, Run, Shared, Sim, seeds};
+use devts_fixtures::store::stores::{leader, start, store_on};
+use devts_fixtures::store::workload::completes_within;
+use devts_fixtures::{SECOND, logs};
 use devts_store::{Missed, Store};
 
 const EVERY_TEN: &str = "*/10 * * * * *";

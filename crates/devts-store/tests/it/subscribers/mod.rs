@@ -3,13 +3,14 @@
 mod chain;
 mod random;
 
-use crate::hosts::{SECOND, with_hosts};
-use crate::logs;
 use chain::{Append, CLONE_PANICS, Chain, Files, Instance, Kind, Links, PANICS};
 use devts::FeedItem::{Item, Lagged};
 use devts::rt::Runtime;
 use devts::sim::{self, Fault, Shared, World};
 use devts::{Event, Result};
+use devts_fixtures::disks::{Image, image_of, put_back};
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::{SECOND, logs};
 use devts_nodes::backup::Backups;
 use devts_store::{At, Check, Machine, OnDisk, Store, StoreError, StoreHandle};
 use futures_util::FutureExt;
@@ -117,26 +118,6 @@ async fn events_are_not_repeated_after_a_disk_error<K: Kind>(
     Ok(())
 }
 
-/// The names and the contents of the files of a disk.
-type Image = Vec<(String, Vec<u8>)>;
-
-fn image_of(host: &sim::Machine) -> Result<Image> {
-    let disk = host.disk();
-    let read = |name: String| Ok((name.clone(), devts::rt::File::read(&disk.open(&name)?)?));
-    disk.list().into_iter().map(read).collect()
-}
-
-fn put_back(host: &sim::Machine, image: &Image) -> Result {
-    let disk = host.disk();
-    disk.list().iter().try_for_each(|name| disk.remove(name))?;
-    for (name, contents) in image {
-        let file = disk.open(name)?;
-        file.write_at(0, contents)?;
-        file.sync()?;
-    }
-    Ok(())
-}
-
 /// Replaces the disk of a running node, which notices that after its next write.
 fn swap_disk(host: &sim::Machine, image: &Image) -> Result {
     put_back(host, image)?;
@@ -170,7 +151,7 @@ fn rollback_of_the_store_under_a_running_node_is_reported_as_a_lag() {
             let nodes = Instance::<Chain>::start_three(hosts).await?;
             nodes[1].store.take_leadership().await?;
             world.sleep(SECOND).await;
-            let mut images = hosts[..3].iter().map(image_of).collect::<Result<Vec<_>>>()?;
+            let mut images = Vec::from_iter(hosts[..3].iter().map(image_of));
             if !keeps_disk_id {
                 images[0].clear();
             }

@@ -5,12 +5,13 @@
 //! index repeats, except at a `Lagged` after a lost disk. Every subscriber finally gets the last command.
 
 use super::chain::{Append, Chain, Files, Instance, Kind, Links};
-use super::{Image, swap_disk};
-use crate::from_seeds::from_seeds;
-use crate::hosts::{SECOND, with_hosts};
+use super::swap_disk;
 use devts::sim::host::Rng;
 use devts::sim::{self, Fault, Shared, World};
 use devts::{FeedItem, Result};
+use devts_fixtures::disks::Image;
+use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::{SECOND, from_seeds, wait_while};
 use devts_nodes::backup::{Backup, Backups};
 use devts_store::OnDisk;
 use futures_util::TryFutureExt;
@@ -182,9 +183,7 @@ impl<K: Kind> Run<'_, K> {
     async fn settle(&self) -> Result {
         self.world.sleep(5 * SECOND).await;
         let (index, _) = self.nodes[0].instance.subscribe("").await?;
-        while self.nodes.iter().any(|node| node.last.get() <= index) {
-            self.world.sleep(SECOND).await;
-        }
+        wait_while(self.world, SECOND, || self.nodes.iter().any(|node| node.last.get() <= index)).await;
         Ok(())
     }
 }

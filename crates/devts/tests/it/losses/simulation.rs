@@ -7,9 +7,9 @@ use super::plan::{Ending, Plan, Step};
 use super::records::{NodeRecord, Records, Report, Run};
 use devts::Runtime;
 use devts::sim::{Fault, MachineId, World};
+use devts_fixtures::SECOND;
 use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
 /// How often the nodes are observed while they start.
 const TICK: Duration = Duration::from_millis(250);
 /// A join can take longer, while its node waits for a donor that has stepped aside.

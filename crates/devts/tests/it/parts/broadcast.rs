@@ -1,10 +1,11 @@
 //! Tests of `Broadcast`.
 
-use super::{Board, MILLISECOND, SECOND, Scenario, drain, scenario, scenario_with};
+use super::{Board, Scenario, drain, scenario, scenario_with};
 use devts::FeedItem::{Item, Lagged};
 use devts::parts::{Broadcast, PartError};
 use devts::sim::{Fault, MachineId};
 use devts::{Bytes, Context, Event, Node, Result};
+use devts_fixtures::{MILLISECOND, SECOND};
 use serde::{Deserialize, Serialize};
 
 #[test]

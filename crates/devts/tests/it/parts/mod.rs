@@ -6,15 +6,11 @@ mod registration;
 
 use devts::errors::JoinError;
 use devts::parts::{Broadcast, EntryGuard, Owned};
-use devts::sim::{Fault, MachineId, Place, SimCluster, World};
+use devts::sim::{Fault, MachineId, Place, SimCluster};
 use devts::{Builder, Node, NodeHandle, Result};
-use futures_util::{FutureExt, Stream, StreamExt};
+use devts_fixtures::{MILLISECOND, MINUTE, SECOND, drain, try_with_world};
 use std::net::SocketAddr;
 use std::time::Duration;
-
-const MILLISECOND: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
-const MINUTE: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 struct Board {
@@ -46,14 +42,12 @@ fn scenario_with<N: Node>(
     join: fn(&Place) -> Builder<N>,
     test: impl AsyncFnOnce(Scenario<N>) -> Result,
 ) {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, nodes, join);
-    let ran = world.block_on(async {
+    try_with_world(1, async |world| {
+        let cluster = SimCluster::new(world, nodes, join);
         cluster.form(MINUTE).await.unwrap();
         world.sleep(SECOND).await;
         test(Scenario(cluster.clone())).await
     });
-    ran.unwrap().unwrap();
 }
 
 impl<N: Node> Scenario<N> {
@@ -126,9 +120,4 @@ impl Scenario<Board> {
     async fn publish(&self, node: usize, message: u32) {
         self.with(node, move |board| board.chat.publish("room", &message)).await.unwrap();
     }
-}
-
-/// Returns the items that a stream has ready.
-fn drain<S: Stream + Unpin>(stream: &mut S) -> Vec<S::Item> {
-    std::iter::from_fn(|| stream.next().now_or_never().flatten()).collect()
 }

@@ -1,9 +1,10 @@
 //! Tests of `Owned`.
 
-use super::{Board, MILLISECOND, SECOND, Scenario, drain, scenario};
+use super::{Board, Scenario, drain, scenario};
 use devts::parts::{Change, Changes, Encoded, EntryGuard, Owned, PartError};
 use devts::sim::{Fault, MachineId};
 use devts::{Bytes, Event, Node};
+use devts_fixtures::{MILLISECOND, SECOND};
 use futures_util::FutureExt;
 use futures_util::future::select;
 use serde::{Deserialize, Serialize};

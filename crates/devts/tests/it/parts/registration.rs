@@ -1,11 +1,12 @@
 //! Tests of how parts are attached to a node.
 
-use super::{Board, SECOND, Scenario, drain, scenario};
+use super::{Board, Scenario, drain, scenario};
 use devts::FeedItem::Item;
 use devts::errors::StopError;
 use devts::membership::{Life, PeerEvent};
 use devts::parts::{Owned, Part, PartError, PartEvents, PartHandle};
 use devts::{Event, Node, Result};
+use devts_fixtures::SECOND;
 use serde::{Deserialize, Serialize};
 
 #[test]

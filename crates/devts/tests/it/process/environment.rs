@@ -5,7 +5,7 @@ use crate::common::ArcRuntime;
 use devts::__private::health::only_reports;
 use devts::Process;
 use devts::security::Keyring;
-use devts::sim::World;
+use devts_fixtures::with_world;
 use std::path::Path;
 
 in_virtual_time!(
@@ -189,14 +189,12 @@ fn temporary_directory_lasts_until_the_nodes_have_stopped() {
 
 #[test]
 fn guest_without_the_key_of_its_cluster_is_told_which_variable_to_set() -> devts::Result {
-    let world = World::new(1);
-    let joins = async {
+    with_world(1, async |world| {
         let key: Keyring = Keyring::generate()?.parse()?;
         devts::join((), Cache).bind(4000).security(key).runtime(world.machine("n1")).await?;
         let script = Process::from_vars([("DEVTS_SEEDS", "n1:4000")])?.with_runtime(world.machine("n2"));
         let error = script.join_as_guest(Cache).await.unwrap_err().to_string();
         assert!(error.contains("DEVTS_KEY_FILE") && !error.contains(".security("), "{error}");
         Ok(())
-    };
-    world.block_on(joins).unwrap()
+    })
 }

@@ -2,24 +2,23 @@
 
 use super::Cache;
 use crate::sim::child;
-use devts::sim::World;
 use devts::{Process, Result};
+use devts_fixtures::with_world;
 
 #[test]
 #[expect(clippy::print_stdout, reason = "the child reports to its parent")]
 fn skipped_commands_add_up_and_an_invalid_variable_is_ignored() -> Result {
     if child::is_child() {
-        let world = World::new(1);
-        let process = Process::new(()).with_runtime(world.machine("n1"));
-        let joins = async {
+        let outcome = with_world(1, async |world| {
+            let process = Process::new(()).with_runtime(world.machine("n1"));
             let first = process.join(Cache).skip_commands([1]).await?;
             let later = process.join(Cache).name("later").skip_commands([2]).await?;
             let script = Process::new(first.address()).with_runtime(world.machine("n2"));
             let guest = script.join_as_guest(Cache).await?;
             println!("skips {:?} and {:?}", later.skipped_commands(), guest.skipped_commands());
             Result::Ok(())
-        };
-        return world.block_on(joins).unwrap();
+        });
+        return outcome;
     }
     let test = "process::in_code::skipped_commands_add_up_and_an_invalid_variable_is_ignored";
     for (value, expected) in

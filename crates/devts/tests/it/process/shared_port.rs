@@ -2,17 +2,16 @@
 
 use super::{Cache, Chat, Instance, until_fully_linked};
 use crate::common::pki::{Authority, node};
+use crate::common::tap::{Listening, Tap};
 use crate::common::{ArcRuntime, Count, Ledger, Note, ledger, until};
 use devts::errors::JoinError;
-use devts::rt::{BoxFuture, Listener, Stream, Transport};
+use devts::rt::{BoxFuture, Stream, Transport};
 use devts::security::{Keyring, NoSecurity, Protection};
 use devts::{Builder, NodeId, Process};
-use futures_util::{AsyncRead, AsyncWrite};
+use devts_fixtures::forward;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 on_every_runtime!(
@@ -163,16 +162,17 @@ async fn derived_ids_do_not_depend_on_the_join_order(runtime: ArcRuntime) {
 }
 
 /// A transport whose accepted streams return one byte per read, and that may not reach one address.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Awkward {
     inner: Arc<dyn Transport>,
     unreachable: Option<SocketAddr>,
 }
 
 impl Transport for Awkward {
-    fn listen(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Listener>>> {
-        let listening = self.inner.listen(address);
-        Box::pin(async { Ok(Box::new(ByteByByte(listening.await?)) as Box<dyn Listener>) })
+    forward!(inner: resolve);
+
+    fn listen(&self, address: SocketAddr) -> Listening {
+        self.on_listener(self.inner.listen(address))
     }
 
     fn connect(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Stream>>> {
@@ -181,44 +181,8 @@ impl Transport for Awkward {
         }
         self.inner.connect(address)
     }
-
-    fn resolve(&self, name: String) -> BoxFuture<io::Result<Vec<SocketAddr>>> {
-        self.inner.resolve(name)
-    }
 }
 
-#[derive(Debug)]
-struct ByteByByte<T>(T);
-
-impl Listener for ByteByByte<Box<dyn Listener>> {
-    fn address(&self) -> SocketAddr {
-        self.0.address()
-    }
-
-    fn accept(&self) -> Pin<Box<dyn Future<Output = io::Result<devts::rt::Accepted>> + Send + '_>> {
-        Box::pin(async {
-            let (stream, from) = self.0.accept().await?;
-            Ok((Box::new(ByteByByte(stream)) as Box<dyn Stream>, from))
-        })
-    }
-}
-
-impl AsyncRead for ByteByByte<Box<dyn Stream>> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut [u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_read(cx, &mut into[..1])
-    }
-}
-
-impl AsyncWrite for ByteByByte<Box<dyn Stream>> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
-    }
-
-    fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_close(cx)
-    }
+impl Tap for Awkward {
+    const READ_LIMIT: usize = 1;
 }

@@ -2,7 +2,8 @@
 
 use super::{Cache, Chat};
 use crate::common::{Fail, Ledger, Note};
-use devts::sim::{Sim, SimCluster, World};
+use devts::sim::{Sim, SimCluster};
+use devts_fixtures::with_world;
 use std::time::Duration;
 
 #[test]
@@ -35,12 +36,11 @@ fn events_are_delivered_between_processes_under_random_faults() {
 
 #[test]
 fn panic_in_an_unobserved_node_stops_its_process_and_is_reported() {
-    let world = World::new(7);
-    let cluster = SimCluster::of_processes(&world, 1, async |process, _| {
-        process.join(Ledger::default()).await?;
-        Ok(process.join(Chat))
-    });
-    let failure = world.block_on(async {
+    let failure = with_world(7, async |world| {
+        let cluster = SimCluster::of_processes(world, 1, async |process, _| {
+            process.join(Ledger::default()).await?;
+            Ok(process.join(Chat))
+        });
         cluster.form(Duration::from_secs(10)).await.unwrap();
         let chat = cluster.node(0).unwrap();
         let ledger = chat.find_node(|member| member.kind == "ledger").unwrap();
@@ -48,5 +48,5 @@ fn panic_in_an_unobserved_node_stops_its_process_and_is_reported() {
         chat.stopped().await.unwrap();
         cluster.breaks().await
     });
-    assert!(failure.unwrap().to_string().contains("on purpose"));
+    assert!(failure.to_string().contains("on purpose"));
 }

@@ -4,11 +4,10 @@ mod releases;
 
 use devts::sim::{Fault, MachineId, World};
 use devts::{NodeHandle, Result};
+use devts_fixtures::nodes::Gateway;
+use devts_fixtures::{SECOND, gauge, try_with_world};
 use releases::*;
 use std::net::SocketAddr;
-use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 /// Machines on which either release can start.
 struct Site {
@@ -16,9 +15,10 @@ struct Site {
 }
 
 fn run(test: impl AsyncFnOnce(&Site) -> Result) {
-    let world = World::new(1);
-    (0..20).for_each(|number| _ = world.machine(&format!("m{number}")));
-    world.block_on(test(&Site { world: world.clone() })).unwrap().unwrap();
+    try_with_world(1, async |world| {
+        (0..20).for_each(|number| _ = world.machine(&format!("m{number}")));
+        test(&Site { world: world.clone() }).await
+    });
 }
 
 impl Site {
@@ -51,8 +51,7 @@ async fn tags<R: Release>(node: &NodeHandle<R>) -> String {
 }
 
 async fn unread<R: Release>(node: &NodeHandle<R>) -> u64 {
-    let gauges = node.stats().await.unwrap().gauges;
-    gauges.iter().find(|gauge| gauge.name == "devts_events_unread").map_or(0, |gauge| gauge.value)
+    gauge(node, "devts_events_unread").await.unwrap_or(0)
 }
 
 /// Runs a scenario for some pairs of releases.
@@ -287,12 +286,6 @@ fn field_that_no_replica_has_any_more_is_reported() {
     }
     with_pairs!(scenario: First Second, FirstCbor SecondCbor);
 }
-
-/// A node of another kind, which only emits.
-struct Gateway;
-
-#[devts::node("gateway")]
-impl devts::Node for Gateway {}
 
 #[test]
 fn new_event_of_another_kind_reaches_the_old_replica_in_a_snapshot() {

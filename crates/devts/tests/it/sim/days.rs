@@ -8,13 +8,13 @@ use crate::common::{seeds, with_day};
 use devts::handlers::{Answer, Events, Gap, Handler};
 use devts::sim::{Fault, Machine, MachineId, SimCluster, World};
 use devts::{Config, Context, Event, Node, NodeHandle};
+use devts_fixtures::SECOND;
 use devts_proto::rng::Rng;
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
 const DAY: Duration = Duration::from_secs(60);
 /// The possible delays between two steps, in milliseconds: from 5 ms to three days.
 const DELAYS: [u64; 7] = [5, 50, 1_000, 5_000, 20_000, 90_000, 180_000];

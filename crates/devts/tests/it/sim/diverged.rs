@@ -1,13 +1,13 @@
 //! Tests that nodes which emitted in separate clusters have all events after the clusters merge.
 
 use devts::handlers::Gap;
-use devts::sim::{Fault, MachineId, SimCluster, World};
+use devts::sim::{Fault, MachineId, SimCluster};
 use devts::{Bytes, Config, Context, Event, Node};
+use devts_fixtures::{Operate, SECOND, with_history, with_world};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
 const VALID_MACHINE: &str = "the machine exists";
 
 #[derive(Serialize, Deserialize, Event)]
@@ -41,7 +41,7 @@ impl Node for Store {
 }
 
 async fn put(cluster: &SimCluster<Store>, node: usize, key: u64) {
-    let node = cluster.node(node).expect("the node has joined");
+    let node = cluster.handle(node);
     let emitted = node.with(move |store, cx| {
         store.keys.insert(key);
         cx.emit(Put(key))
@@ -61,8 +61,7 @@ async fn seen(cluster: &SimCluster<Store>) -> Vec<(usize, Vec<Gap>)> {
 }
 
 async fn start(cluster: &SimCluster<Store>, node: usize) {
-    cluster.start(node).expect(VALID_MACHINE);
-    cluster.world().sleep(3 * SECOND).await;
+    cluster.start_and_wait(node, 3 * SECOND).await;
 }
 
 /// Four stores share a hundred keys. The last store restarts behind a partition without its state, and adds a
@@ -70,9 +69,8 @@ async fn start(cluster: &SimCluster<Store>, node: usize) {
 #[test]
 fn a_restarted_node_that_emitted_alone_gets_the_state_of_the_others() {
     for (emitters, again) in [(1, None), (4, None), (4, Some(0)), (4, Some(1))] {
-        let world = World::new(1);
-        let cluster = SimCluster::new(&world, 4, |place| devts::join(place.seeds(), Store::default()));
-        let run = async {
+        let seen = with_world(1, async |world| {
+            let cluster = SimCluster::new(world, 4, |place| devts::join(place.seeds(), Store::default()));
             for node in 0..4 {
                 start(&cluster, node).await;
             }
@@ -83,8 +81,7 @@ fn a_restarted_node_that_emitted_alone_gets_the_state_of_the_others() {
             cluster.apply(&Fault::isolate(MachineId(3), 4)).expect(VALID_MACHINE);
             cluster.apply(&Fault::kill(MachineId(3))).expect(VALID_MACHINE);
             world.sleep(10 * SECOND).await;
-            cluster.start(3).expect(VALID_MACHINE);
-            world.sleep(30 * SECOND).await;
+            cluster.start_and_wait(3, 30 * SECOND).await;
             put(&cluster, 3, 100).await;
             cluster.apply(&Fault::Heal).expect(VALID_MACHINE);
             world.sleep(90 * SECOND).await;
@@ -95,8 +92,7 @@ fn a_restarted_node_that_emitted_alone_gets_the_state_of_the_others() {
             }
             world.sleep(20 * SECOND).await;
             seen(&cluster).await
-        };
-        let seen = world.block_on(run).expect("the simulation finishes");
+        });
         assert_eq!(seen, vec![(101, vec![]); 4], "{emitters} emitters, node {again:?} started again");
     }
 }
@@ -104,13 +100,11 @@ fn a_restarted_node_that_emitted_alone_gets_the_state_of_the_others() {
 /// Both event histories still contain all events.
 #[test]
 fn separate_clusters_that_emitted_have_all_events_after_merging() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 2, |place| devts::join(place.seeds(), Store::default()));
-    let run = async {
+    let outcome = with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 2, |place| devts::join(place.seeds(), Store::default()));
         cluster.apply(&Fault::partition(MachineId(0), MachineId(1))).expect(VALID_MACHINE);
         start(&cluster, 0).await;
-        cluster.start(1).expect(VALID_MACHINE);
-        world.sleep(30 * SECOND).await;
+        cluster.start_and_wait(1, 30 * SECOND).await;
         for key in 0..100 {
             put(&cluster, key as usize % 2, key).await;
         }
@@ -118,17 +112,16 @@ fn separate_clusters_that_emitted_have_all_events_after_merging() {
         cluster.apply(&Fault::Heal).expect(VALID_MACHINE);
         world.sleep(90 * SECOND).await;
         seen(&cluster).await
-    };
-    assert_eq!(world.block_on(run).expect("the simulation finishes"), vec![(100, vec![]); 2]);
+    });
+    assert_eq!(outcome, vec![(100, vec![]); 2]);
 }
 
 /// Two of four nodes restart behind a partition, and both halves emit. Later a node of the first half
 /// restarts too.
 #[test]
 fn partitioned_halves_that_emitted_have_all_events() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 4, |place| devts::join(place.seeds(), Store::default()));
-    let run = async {
+    let outcome = with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 4, |place| devts::join(place.seeds(), Store::default()));
         for node in 0..4 {
             start(&cluster, node).await;
         }
@@ -141,8 +134,7 @@ fn partitioned_halves_that_emitted_have_all_events() {
         halves[1].iter().for_each(|node| cluster.apply(&Fault::kill(*node)).expect(VALID_MACHINE));
         world.sleep(10 * SECOND).await;
         for node in [2, 3] {
-            cluster.start(node).expect(VALID_MACHINE);
-            world.sleep(30 * SECOND).await;
+            cluster.start_and_wait(node, 30 * SECOND).await;
         }
         for key in 100..110 {
             put(&cluster, 2 + key as usize % 2, key).await;
@@ -154,8 +146,8 @@ fn partitioned_halves_that_emitted_have_all_events() {
         world.sleep(5 * SECOND).await;
         start(&cluster, 1).await;
         seen(&cluster).await
-    };
-    assert_eq!(world.block_on(run).expect("the simulation finishes"), vec![(110, vec![]); 4]);
+    });
+    assert_eq!(outcome, vec![(110, vec![]); 4]);
 }
 
 /// A stateless node that records events and gaps.
@@ -177,17 +169,13 @@ impl Node for Reader {
 #[test]
 fn a_machine_that_was_suspended_for_days_gets_all_events() {
     const HOUR: Duration = Duration::from_secs(20); // only the ratio to `forget_after` matters
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 3, |place| {
-        let mut config = Config::lan();
-        config.engine.forget_after = 24 * HOUR;
-        devts::join(place.seeds(), Reader::default()).config(config)
-    });
-    let run = async {
-        for node in 0..3 {
-            cluster.start(node).expect(VALID_MACHINE);
-            world.sleep(3 * SECOND).await;
-        }
+    let (mut keys, gaps) = with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 3, |place| {
+            let mut config = Config::lan();
+            config.engine.forget_after = 24 * HOUR;
+            devts::join(place.seeds(), Reader::default()).config(config)
+        });
+        cluster.start_in_turn(0..3, 3 * SECOND).await;
         for hour in 0..60 {
             match hour {
                 2 => cluster.apply(&Fault::isolate(MachineId(2), 3)).expect(VALID_MACHINE),
@@ -201,10 +189,9 @@ fn a_machine_that_was_suspended_for_days_gets_all_events() {
         }
         cluster.apply(&Fault::Heal).expect(VALID_MACHINE);
         world.sleep(120 * SECOND).await;
-        let laptop = cluster.node(2).expect("the node is running");
+        let laptop = cluster.handle(2);
         laptop.with(|reader, _| (reader.0.clone(), reader.1.clone())).await.expect("the node is running")
-    };
-    let (mut keys, gaps) = world.block_on(run).expect("the simulation finishes");
+    });
     keys.sort_unstable();
     let mut emitted: Vec<u64> = (0..60).chain(0..50).collect();
     emitted.sort_unstable();
@@ -219,7 +206,7 @@ struct Page(Bytes);
 async fn fill(cluster: &SimCluster<Store>, node: usize) {
     for _ in 0..100 {
         let page = Page(vec![0; 20_000].into());
-        cluster.node(node).expect("the node has joined").emit(page).await.expect("the node is running");
+        cluster.handle(node).emit(page).await.expect("the node is running");
     }
 }
 
@@ -227,13 +214,10 @@ async fn fill(cluster: &SimCluster<Store>, node: usize) {
 /// events.
 #[test]
 fn a_joiner_restores_the_snapshot_with_fewer_missing_events() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 4, |place| {
-        let mut config = Config::lan();
-        config.engine.history = 1 << 20;
-        devts::join(place.seeds(), Store::default()).config(config)
-    });
-    let run = async {
+    let seen = with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 4, |place| {
+            devts::join(place.seeds(), Store::default()).config(with_history(1 << 20))
+        });
         for node in 0..4 {
             start(&cluster, node).await;
         }
@@ -246,8 +230,7 @@ fn a_joiner_restores_the_snapshot_with_fewer_missing_events() {
         cluster.apply(&Fault::isolate(MachineId(3), 4)).expect(VALID_MACHINE);
         cluster.apply(&Fault::kill(MachineId(3))).expect(VALID_MACHINE);
         world.sleep(10 * SECOND).await;
-        cluster.start(3).expect(VALID_MACHINE);
-        world.sleep(30 * SECOND).await;
+        cluster.start_and_wait(3, 30 * SECOND).await;
         put(&cluster, 3, 100).await;
         fill(&cluster, 3).await;
         cluster.apply(&Fault::Heal).expect(VALID_MACHINE);
@@ -256,11 +239,9 @@ fn a_joiner_restores_the_snapshot_with_fewer_missing_events() {
         far.iter().for_each(|fault| cluster.apply(fault).expect(VALID_MACHINE));
         cluster.apply(&Fault::kill(MachineId(0))).expect(VALID_MACHINE);
         world.sleep(5 * SECOND).await;
-        cluster.start(0).expect(VALID_MACHINE);
-        world.sleep(20 * SECOND).await;
+        cluster.start_and_wait(0, 20 * SECOND).await;
         seen(&cluster).await
-    };
-    let seen = world.block_on(run).expect("the simulation finishes");
+    });
     assert_eq!(seen.iter().map(|(keys, _)| *keys).collect::<Vec<_>>(), [100, 100, 100, 1]);
     assert!(
         seen.iter().all(|(_, gaps)| !gaps.is_empty()),

@@ -3,12 +3,12 @@
 
 use devts::sim::{Fault, MachineId, Place, SimCluster, World};
 use devts::{Builder, Event, Node, Process, Result};
+use devts_fixtures::{Operate, SECOND};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
 /// The time from the start of the processes until their later nodes join.
 const FORMATION: Duration = Duration::from_secs(4);
 
@@ -65,8 +65,7 @@ impl Processes {
 
     async fn start_all(&self) -> Result {
         self.started.store(self.world.now().as_millis() as u64, Relaxed);
-        (0..self.cluster.len()).try_for_each(|node| self.cluster.start(node))?;
-        self.world.sleep(FORMATION + 3 * SECOND).await;
+        self.cluster.start_together(0..self.cluster.len(), FORMATION + 3 * SECOND).await;
         Ok(())
     }
 

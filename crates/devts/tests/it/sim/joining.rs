@@ -2,19 +2,15 @@
 //! before it reads its welcome message.
 
 use devts::handlers::Gap;
-use devts::sim::{Fault, MachineId, SimCluster, World};
+use devts::sim::{Fault, MachineId, SimCluster};
 use devts::{Config, Context, Event, Node};
+use devts_fixtures::{Operate, SECOND, wait_while, with_world};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
-
 /// Starts the first `nodes` nodes, one second apart.
 async fn start<N: Node>(cluster: &SimCluster<N>, nodes: usize) {
-    for node in 0..nodes {
-        cluster.start(node).expect("the machine exists");
-        cluster.world().sleep(SECOND).await;
-    }
+    cluster.start_in_turn(0..nodes, SECOND).await;
 }
 
 fn slow(a: usize, b: usize, millis: u64) -> Fault {
@@ -49,14 +45,13 @@ impl Node for Book {
 /// node receives the earlier events as one batch, of which the first node's snapshot contains only a prefix.
 #[test]
 fn batch_that_overlaps_the_snapshot_is_applied_only_from_the_first_new_event() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 3, |place| devts::join(place.seeds(), Book::default()));
-    let notes = world.block_on(async {
+    let notes = with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 3, |place| devts::join(place.seeds(), Book::default()));
         start(&cluster, 2).await;
         for fault in [slow(0, 1, 60), slow(0, 2, 50), slow(1, 2, 5)] {
             cluster.apply(&fault).expect("the machines exist");
         }
-        let emitter = cluster.node(1).expect("the node is running");
+        let emitter = cluster.handle(1);
         for number in 0..1000 {
             if number == 200 {
                 cluster.start(2).expect("the machines exist");
@@ -72,7 +67,7 @@ fn batch_that_overlaps_the_snapshot_is_applied_only_from_the_first_new_event() {
             .await
             .expect("the node is running")
     });
-    assert_eq!(notes.expect("the simulation finishes"), (0..1000).collect::<Vec<_>>());
+    assert_eq!(notes, (0..1000).collect::<Vec<_>>());
 }
 
 #[derive(Serialize, Deserialize, Event)]
@@ -100,35 +95,31 @@ impl Node for Reader {
 /// Pauses the last of `nodes` while its welcome is in transit. Meanwhile the first node, which has a small
 /// history, emits a thousand pages. Returns how many of them the last node gets and misses.
 fn pages_after_the_welcome(nodes: usize) -> (u64, u64) {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, nodes, move |place| {
-        let mut config = Config::lan();
-        config.engine.full_mesh = 2;
-        config.engine.slow_after = Duration::from_millis(10);
-        if place.node() == 0 {
-            config.engine.history = 1 << 20;
-        }
-        devts::join(place.seeds(), Reader::default()).config(config)
-    });
-    let joiner = nodes - 1;
-    let valid_machine = "the machine exists";
-    let counted = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = SimCluster::new(world, nodes, move |place| {
+            let mut config = Config::lan();
+            config.engine.full_mesh = 2;
+            config.engine.slow_after = Duration::from_millis(10);
+            if place.node() == 0 {
+                config.engine.history = 1 << 20;
+            }
+            devts::join(place.seeds(), Reader::default()).config(config)
+        });
+        let joiner = nodes - 1;
+        let valid_machine = "the machine exists";
         start(&cluster, joiner).await;
-        let emitter = cluster.node(0).expect("the node is running");
+        let emitter = cluster.handle(0);
         cluster.apply(&slow(0, joiner, 40)).expect(valid_machine);
         cluster.start(joiner).expect(valid_machine);
-        while emitter.view().len() < nodes {
-            world.sleep(Duration::from_millis(1)).await;
-        }
+        wait_while(world, Duration::from_millis(1), || emitter.view().len() < nodes).await;
         cluster.apply(&Fault::pause(MachineId(joiner), SECOND)).expect(valid_machine);
         for _ in 0..1000 {
             emitter.emit(Page(vec![0; 4000])).await.expect("the node is running");
         }
         world.sleep(10 * SECOND).await;
         let count = |reader: &mut Reader, _: &mut _| (reader.received, reader.missed);
-        cluster.node(joiner).expect("the node has joined").with(count).await.expect("the node is running")
-    });
-    counted.expect("the simulation finishes")
+        cluster.handle(joiner).with(count).await.expect("the node is running")
+    })
 }
 
 /// In a cluster of two, no other node can resend the evicted events.

@@ -3,10 +3,9 @@
 use devts::membership::PeerEvent;
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Bytes, Config, Context, Event, Node};
+use devts_fixtures::{Operate, SECOND, with_world};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.seen")]
@@ -41,12 +40,9 @@ fn last_events_of_a_dead_member_precede_its_failure_notification() {
             [Fault::partition(second, third), Fault::slow(first, second, Duration::from_millis(20 * seed))];
         faults.iter().for_each(|fault| cluster.apply(fault).expect("the machines exist"));
         let log = world.block_on(async {
-            for node in 0..3 {
-                cluster.start(node).expect("the machine exists");
-                world.sleep(2 * SECOND).await;
-            }
+            cluster.start_in_turn(0..3, 2 * SECOND).await;
             world.sleep(10 * SECOND).await;
-            let emitter = cluster.node(2).expect("the node is running");
+            let emitter = cluster.handle(2);
             for number in 1..=9 {
                 emitter.emit(Seen(number)).await.expect("there is capacity");
             }
@@ -114,20 +110,17 @@ fn read_across_a_restart(
     handler_time: Duration,
     budget: usize,
 ) -> (Vec<u64>, Option<u64>) {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 1, |_| devts::join("reader:4000", Writer).data("writer"));
-    let mut config = Config::lan();
-    config.engine.receive_window = 1 << 20; // much smaller than the backlog
-    config.engine.receive_budget = budget;
-    let numbers = world.block_on(async {
+    with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 1, |_| devts::join("reader:4000", Writer).data("writer"));
+        let mut config = Config::lan();
+        config.engine.receive_window = 1 << 20; // much smaller than the backlog
+        config.engine.receive_budget = budget;
         let machine = world.machine("reader");
         let address = format!("{}:4000", machine.ip());
         let reader = devts::join((), Reader(Vec::new(), handler_time)).config(config);
         let reader = reader.runtime(machine).bind(address).await.expect("the reader founds a cluster");
         for (numbers, dies) in [(1..=2000, true), (2001..=3500, false)] {
-            cluster.start(0).expect("the node is down");
-            world.sleep(SECOND).await;
-            let writer = cluster.node(0).expect("the node is running");
+            let writer = cluster.joined_after(0, SECOND).await;
             for number in numbers {
                 writer.emit(Set(number, vec![0; 4000].into())).await.expect("there is capacity");
             }
@@ -137,12 +130,11 @@ fn read_across_a_restart(
                 world.sleep(downtime).await;
             }
         }
-        let writer = cluster.node(0).expect("the node is running");
+        let writer = cluster.handle(0);
         let last = writer.request(reader.id(), Last).timeout(10 * SECOND).await.ok();
         world.sleep(4000 * handler_time + 20 * SECOND).await;
         (reader.with(|reader, _| reader.0.clone()).await.expect("the node is running"), last)
-    });
-    numbers.expect("the simulation finishes")
+    })
 }
 
 #[test]

@@ -5,6 +5,7 @@
 use super::child;
 use devts::sim::{Broken, Failure, Fault, Faults, Run, Seeds, Shared, Sim, SimCluster, World, seeds};
 use devts::{Context, Event, Node};
+use devts_fixtures::wait_while;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
@@ -243,9 +244,7 @@ fn invariant_violated_by_the_last_step_of_a_workload_is_detected() {
         sim.workload({
             let total = total.clone();
             async move |run: Run<Buggy>| {
-                while !run.is_over() {
-                    run.sleep(Duration::from_secs(1)).await;
-                }
+                wait_while(run.cluster().world(), Duration::from_secs(1), || !run.is_over()).await;
                 total.set(1);
                 Ok(())
             }

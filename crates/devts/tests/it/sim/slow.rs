@@ -1,12 +1,11 @@
 //! Tests a receiver with slower handlers than its peers while another node emits at full speed.
 
 use devts::handlers::Gap;
-use devts::sim::{SimCluster, World};
+use devts::sim::SimCluster;
 use devts::{Bytes, Config, Context, Event, Node};
+use devts_fixtures::{Operate, SECOND, with_world};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.work")]
@@ -55,21 +54,18 @@ struct Seen {
 /// Lets the first of four nodes emit at full speed for 30 s. The last node's handler takes `millis`
 /// milliseconds, and those of the other receivers take 1 ms.
 fn emit_with_handlers_of(millis: u64) -> Seen {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 4, move |place| {
-        let mut config = Config::lan();
-        // The history must hold several of the driver's batches, or the emitter cannot run ahead to measure
-        // the receivers.
-        (config.engine.history, config.engine.receive_window) = (8 << 20, 128 << 10);
-        let handler_time = Duration::from_millis([0, 1, 1, millis][place.node()]);
-        devts::join(place.seeds(), Worker { handler_time, last: 0, restored: 0, missed: 0 }).config(config)
-    });
-    let run = async {
-        for node in 0..4 {
-            cluster.start(node).expect("the machine exists");
-            world.sleep(SECOND).await;
-        }
-        let emitter = cluster.node(0).expect("the node is running");
+    with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 4, move |place| {
+            let mut config = Config::lan();
+            // The history must hold several of the driver's batches, or the emitter cannot run ahead to
+            // measure the receivers.
+            (config.engine.history, config.engine.receive_window) = (8 << 20, 128 << 10);
+            let handler_time = Duration::from_millis([0, 1, 1, millis][place.node()]);
+            devts::join(place.seeds(), Worker { handler_time, last: 0, restored: 0, missed: 0 })
+                .config(config)
+        });
+        cluster.start_in_turn(0..4, SECOND).await;
+        let emitter = cluster.handle(0);
         let mut emitted = 0;
         let end = world.now() + 30 * SECOND;
         while world.now() < end {
@@ -82,17 +78,15 @@ fn emit_with_handlers_of(millis: u64) -> Seen {
         }
         let stats = emitter.stats().await.expect("the node is running");
         let is_slow = |node: &usize| {
-            let id = cluster.node(*node).expect("the node is running").id();
+            let id = cluster.handle(*node).id();
             stats.peers.iter().any(|peer| peer.node == id && peer.is_slow)
         };
         let excluded = (1..4).filter(is_slow).collect();
         world.sleep(30 * SECOND).await;
         let seen = |worker: &mut Worker, _: &mut _| (worker.last, worker.restored, worker.missed);
-        let last =
-            cluster.node(3).expect("the node is running").with(seen).await.expect("the node is running");
+        let last = cluster.handle(3).with(seen).await.expect("the node is running");
         Seen { emitted, excluded, last }
-    };
-    world.block_on(run).expect("the simulation finishes")
+    })
 }
 
 #[test]

@@ -3,11 +3,10 @@
 use devts::handlers::Gap;
 use devts::sim::{Fault, MachineId, Nodes, SimCluster, World};
 use devts::{Bytes, Config, Context, Event, Node};
+use devts_fixtures::{Operate, SECOND, slow_link, slow_one_way, wait_while, with_history, with_world};
 use futures_util::future::{Either, join, select};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.write")]
@@ -51,33 +50,22 @@ impl Node for Archive {
 /// Throttles all links of `node` to `rate` bytes per second.
 fn throttle(node: usize, machines: usize, rate: u64) -> Fault {
     let node = MachineId(node);
-    let latency = Duration::from_millis(5);
-    Fault::Slow {
-        from: node.into(),
-        to: Nodes::from(node).others(machines),
-        both: true,
-        latency,
-        jitter: Duration::ZERO,
-        rate: Some(rate),
-    }
+    slow_link(node, Nodes::from(node).others(machines), Duration::from_millis(5), Some(rate))
 }
 
 /// One snapshot is enough, because the joiner buffers the events that follow it.
 #[test]
 #[ignore = "slow"]
 fn a_joiner_under_steady_writes_needs_one_snapshot() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 2, |place| {
-        let mut config = Config::lan();
-        config.engine.history = 1 << 20;
-        let len = if place.node() == 0 { 16 << 20 } else { 0 };
-        devts::join(place.seeds(), Archive::new(len)).config(config)
-    });
-    let run = async {
-        cluster.start(0).expect("the machine exists");
-        world.sleep(SECOND).await;
+    let outcome = with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 2, |place| {
+            let config = with_history(1 << 20);
+            let len = if place.node() == 0 { 16 << 20 } else { 0 };
+            devts::join(place.seeds(), Archive::new(len)).config(config)
+        });
+        cluster.start_and_wait(0, SECOND).await;
         cluster.apply(&throttle(1, 2, 500_000)).expect("the machine exists");
-        let writer = cluster.node(0).expect("the node is running");
+        let writer = cluster.handle(0);
         cluster.start(1).expect("the machine exists");
         for number in 1..=3000 {
             let write = Write(number, vec![0; 20_000].into());
@@ -96,101 +84,78 @@ fn a_joiner_under_steady_writes_needs_one_snapshot() {
         }
         world.sleep(5 * SECOND).await;
         let seen = |archive: &mut Archive, _: &mut _| (archive.restored, archive.missed, archive.last);
-        cluster.node(1).expect("the node has joined").with(seen).await.expect("the node is running")
-    };
-    assert_eq!(world.block_on(run).expect("the simulation finishes"), (1, 0, 3000));
+        cluster.handle(1).with(seen).await.expect("the node is running")
+    });
+    assert_eq!(outcome, (1, 0, 3000));
 }
 
 /// A joiner keeps waiting for a snapshot as long as the transfer makes progress.
 #[test]
 fn a_large_state_is_transferred_over_a_slow_link() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 2, |place| {
-        devts::join(place.seeds(), Archive::new(if place.node() == 0 { 40 << 20 } else { 0 }))
-    });
-    let run = async {
-        cluster.start(0).expect("the machine exists");
-        world.sleep(SECOND).await;
+    let outcome = with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 2, |place| {
+            devts::join(place.seeds(), Archive::new(if place.node() == 0 { 40 << 20 } else { 0 }))
+        });
+        cluster.start_and_wait(0, SECOND).await;
         cluster.apply(&throttle(1, 2, 1_000_000)).expect("the machine exists");
-        cluster.start(1).expect("the machine exists");
-        world.sleep(60 * SECOND).await;
-        let joiner = cluster.node(1).expect("the node has joined after a minute");
+        let joiner = cluster.joined_after(1, 60 * SECOND).await;
         joiner.with(|archive, _| (archive.restored, archive.block.len())).await.expect("the node is running")
-    };
-    assert_eq!(world.block_on(run).expect("the simulation finishes"), (1, 40 << 20));
+    });
+    assert_eq!(outcome, (1, 40 << 20));
 }
 
 #[test]
 fn maximum_durations_do_not_overflow() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 2, |place| {
-        let archive = devts::join(place.seeds(), Archive::new(1 << 20)).timeout(Duration::MAX);
-        if place.node() == 0 { archive } else { archive.must_join().advertise("n2:4000") }
-    });
-    let run = async {
-        for node in 0..2 {
-            cluster.start(node).expect("the machine exists");
-            world.sleep(5 * SECOND).await;
-        }
-        let joiner = cluster.node(1).expect("the node has joined");
+    let outcome = with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 2, |place| {
+            let archive = devts::join(place.seeds(), Archive::new(1 << 20)).timeout(Duration::MAX);
+            if place.node() == 0 { archive } else { archive.must_join().advertise("n2:4000") }
+        });
+        cluster.start_in_turn(0..2, 5 * SECOND).await;
+        let joiner = cluster.handle(1);
         let timer =
             joiner.with(|_, cx| cx.every(Duration::MAX, |_, _| ())).await.expect("the node is running");
         world.sleep(SECOND).await;
         timer.cancel();
         cluster.settled(Duration::MAX).await
-    };
-    assert_eq!(world.block_on(run).expect("the simulation finishes"), Ok(()));
+    });
+    assert_eq!(outcome, Ok(()));
 }
 
 /// The second member also has the state, and a fast link to the joiner.
 #[test]
 fn a_silent_donor_is_replaced() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 3, |place| {
-        devts::join(place.seeds(), Archive::new(if place.node() == 0 { 1 << 20 } else { 0 }))
-    });
-    let run = async {
+    let outcome = with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 3, |place| {
+            devts::join(place.seeds(), Archive::new(if place.node() == 0 { 1 << 20 } else { 0 }))
+        });
         for node in [0, 1] {
-            cluster.start(node).expect("the machine exists");
-            world.sleep(SECOND).await;
+            cluster.start_and_wait(node, SECOND).await;
         }
         let [first, joiner] = [0, 2].map(MachineId);
-        let latency = Duration::from_millis(5);
-        let jitter = Duration::ZERO;
-        let slow = Fault::Slow {
-            from: first.into(),
-            to: joiner.into(),
-            both: false,
-            latency,
-            jitter,
-            rate: Some(3000),
-        };
+        let slow = slow_one_way(first, joiner, Duration::from_millis(5), Some(3000));
         cluster.apply(&slow).expect("the machine exists");
-        cluster.start(2).expect("the machine exists");
-        world.sleep(20 * SECOND).await;
-        let joiner = cluster.node(2).expect("the node has joined");
+        let joiner = cluster.joined_after(2, 20 * SECOND).await;
         joiner.with(|archive, _| (archive.restored, archive.block.len())).await.expect("the node is running")
-    };
-    assert_eq!(world.block_on(run).expect("the simulation finishes"), (1, 1 << 20));
+    });
+    assert_eq!(outcome, (1, 1 << 20));
 }
 
 /// A node with a gap requests a snapshot that contains the missing events. The only donor neither responds
 /// nor refuses.
 #[test]
 fn a_silent_donor_does_not_block_a_node_with_a_gap() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 2, |place| {
-        let mut config = Config::lan();
-        config.engine.history = 1 << 20;
-        config.donor_timeout = if place.node() == 0 { 3600 * SECOND } else { 10 * SECOND };
-        devts::join(place.seeds(), Archive::new(100)).config(config)
-    });
-    let run = async {
+    let outcome = with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 2, |place| {
+            let mut config = Config::lan();
+            config.engine.history = 1 << 20;
+            config.donor_timeout = if place.node() == 0 { 3600 * SECOND } else { 10 * SECOND };
+            devts::join(place.seeds(), Archive::new(100)).config(config)
+        });
         for node in [0, 1] {
-            cluster.start(node).expect("the machine exists");
-            world.sleep(SECOND).await;
+            cluster.start_and_wait(node, SECOND).await;
         }
-        let emitter = cluster.node(0).expect("the node is running");
+        let emitter = cluster.handle(0);
         let blocked = emitter.call(|_, _| Box::pin(std::future::pending::<()>()));
         let rest = async {
             cluster.apply(&Fault::partition(MachineId(0), MachineId(1))).expect("the machines exist");
@@ -200,7 +165,7 @@ fn a_silent_donor_does_not_block_a_node_with_a_gap() {
             }
             cluster.apply(&Fault::Heal).expect("healing cannot fail");
             world.sleep(120 * SECOND).await;
-            let behind = cluster.node(1).expect("the node is running");
+            let behind = cluster.handle(1);
             let seen = behind.with(|archive, _| (archive.restored, archive.missed > 0, archive.last));
             match select(Box::pin(seen), Box::pin(world.sleep(10 * SECOND))).await {
                 Either::Left((seen, _)) => seen.ok(),
@@ -211,58 +176,48 @@ fn a_silent_donor_does_not_block_a_node_with_a_gap() {
             Either::Left(_) => None,
             Either::Right((seen, _)) => seen,
         }
-    };
-    assert_eq!(world.block_on(run).expect("the simulation finishes"), Some((1, true, 100)));
+    });
+    assert_eq!(outcome, Some((1, true, 100)));
 }
 
 /// The first donor dies during the transfer. Another member joined after the joiner, but completed its own
 /// transfer first.
 #[test]
 fn a_member_that_joined_later_can_be_the_donor() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 3, |place| {
-        devts::join(place.seeds(), Archive::new(if place.node() == 0 { 1 << 20 } else { 0 }))
-    });
-    let run = async {
-        cluster.start(0).expect("the machine exists");
-        world.sleep(SECOND).await;
-        let latency = Duration::from_millis(5);
-        let jitter = Duration::ZERO;
-        let from = MachineId(0).into();
-        let to = MachineId(1).into();
-        let slow = Fault::Slow { from, to, both: false, latency, jitter, rate: Some(30_000) };
+    let outcome = with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 3, |place| {
+            devts::join(place.seeds(), Archive::new(if place.node() == 0 { 1 << 20 } else { 0 }))
+        });
+        cluster.start_and_wait(0, SECOND).await;
+        let slow = slow_one_way(MachineId(0), MachineId(1), Duration::from_millis(5), Some(30_000));
         cluster.apply(&slow).expect("the machine exists");
-        cluster.start(1).expect("the machine exists");
-        world.sleep(3 * SECOND).await;
-        cluster.start(2).expect("the machine exists");
-        world.sleep(3 * SECOND).await;
+        cluster.start_and_wait(1, 3 * SECOND).await;
+        cluster.start_and_wait(2, 3 * SECOND).await;
         assert!(cluster.node(1).is_none() && cluster.node(2).is_some());
         cluster.apply(&Fault::kill(MachineId(0))).expect("the machine exists");
         world.sleep(30 * SECOND).await;
-        let joiner = cluster.node(1).expect("the node has joined");
+        let joiner = cluster.handle(1);
         joiner.with(|archive, _| (archive.restored, archive.block.len())).await.expect("the node is running")
-    };
-    assert_eq!(world.block_on(run).expect("the simulation finishes"), (1, 1 << 20));
+    });
+    assert_eq!(outcome, (1, 1 << 20));
 }
 
 /// The events have been evicted from all histories, and the donor does not respond before the node stops.
 #[test]
 fn node_stopped_during_a_transfer_requests_the_missing_events_after_restart() {
-    let world = World::new(1);
-    let cluster = SimCluster::new(&world, 2, |place| {
-        let mut config = Config::lan();
-        config.engine.history = 1 << 20;
-        config.donor_timeout = 3600 * SECOND;
-        devts::join(place.seeds(), Archive::new(100)).config(config).data("archive")
-    });
-    let run = async {
+    let outcome = with_world(1, async |world| {
+        let cluster = SimCluster::new(world, 2, |place| {
+            let mut config = Config::lan();
+            config.engine.history = 1 << 20;
+            config.donor_timeout = 3600 * SECOND;
+            devts::join(place.seeds(), Archive::new(100)).config(config).data("archive")
+        });
         for node in [0, 1] {
-            cluster.start(node).expect("the machine exists");
-            world.sleep(5 * SECOND).await;
+            cluster.start_and_wait(node, 5 * SECOND).await;
         }
         cluster.apply(&Fault::partition(MachineId(0), MachineId(1))).expect("the machines exist");
         world.sleep(10 * SECOND).await;
-        let donor = cluster.node(0).expect("the node is running");
+        let donor = cluster.handle(0);
         for number in 1..=100 {
             let written = donor.with(move |archive, cx| {
                 archive.last = number;
@@ -275,7 +230,7 @@ fn node_stopped_during_a_transfer_requests_the_missing_events_after_restart() {
         let stopped = async {
             cluster.apply(&Fault::Heal).expect("healing cannot fail");
             world.sleep(120 * SECOND).await;
-            let behind = cluster.node(1).expect("the node is running");
+            let behind = cluster.handle(1);
             assert!(
                 behind.stats().await.expect("the node is running").snapshot.is_some(),
                 "the node is waiting for a snapshot"
@@ -283,12 +238,10 @@ fn node_stopped_during_a_transfer_requests_the_missing_events_after_restart() {
             behind.stop().await.expect("the node stops gracefully");
         };
         join(blocked, stopped).await.0.expect("the node is running");
-        cluster.start(1).expect("the machine exists");
-        world.sleep(10 * SECOND).await;
-        let behind = cluster.node(1).expect("the node has joined");
+        let behind = cluster.joined_after(1, 10 * SECOND).await;
         behind.with(|archive, _| (archive.last, archive.missed)).await.expect("the node is running")
-    };
-    assert_eq!(world.block_on(run).expect("the simulation finishes"), (100, 0));
+    });
+    assert_eq!(outcome, (100, 0));
 }
 
 /// A node whose handler takes one second per write.
@@ -318,26 +271,21 @@ impl Node for Clerk {
 /// Otherwise every further snapshot would let the same amount of events in again.
 #[test]
 fn events_held_during_a_transfer_count_against_the_budget_until_handled() {
-    let world = World::new(1);
-    let clock = world.clone();
-    let cluster = SimCluster::new(&world, 2, move |place| {
-        let len = if place.node() == 0 { 4 << 20 } else { 0 };
-        devts::join(place.seeds(), Clerk { block: vec![7; len].into(), writes: 0, world: clock.clone() })
-    });
-    let run = async {
-        cluster.start(0).expect("the machine exists");
-        world.sleep(SECOND).await;
+    let outcome = with_world(1, async |world| {
+        let clock = world.clone();
+        let cluster = SimCluster::new(world, 2, move |place| {
+            let len = if place.node() == 0 { 4 << 20 } else { 0 };
+            devts::join(place.seeds(), Clerk { block: vec![7; len].into(), writes: 0, world: clock.clone() })
+        });
+        cluster.start_and_wait(0, SECOND).await;
         cluster.apply(&throttle(1, 2, 500_000)).expect("the machine exists");
-        cluster.start(1).expect("the machine exists");
-        world.sleep(2 * SECOND).await;
-        let writer = cluster.node(0).expect("the node is running");
+        cluster.start_and_wait(1, 2 * SECOND).await;
+        let writer = cluster.handle(0);
         for number in 0..20 {
             writer.emit(Write(number, vec![0; 10_000].into())).await.expect("the node is running");
         }
-        while cluster.node(1).is_none() {
-            world.sleep(SECOND / 10).await;
-        }
-        let joiner = cluster.node(1).expect("the node has joined");
+        wait_while(world, SECOND / 10, || cluster.node(1).is_none()).await;
+        let joiner = cluster.handle(1);
         let held = async || {
             joiner.stats().await.expect("the node is running").queue("held").expect("the queue exists").held
         };
@@ -345,6 +293,6 @@ fn events_held_during_a_transfer_count_against_the_budget_until_handled() {
         assert!(held().await >= 190_000, "{}", held().await);
         world.sleep(30 * SECOND).await;
         (held().await, joiner.with(|clerk, _| clerk.writes).await.expect("the node is running"))
-    };
-    assert_eq!(world.block_on(run).expect("the simulation finishes"), (0, 20));
+    });
+    assert_eq!(outcome, (0, 20));
 }

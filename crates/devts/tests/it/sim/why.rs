@@ -1,14 +1,10 @@
 //! Tests `why` in simulated clusters of five nodes: after a kill, a partition and a one-way partition.
 
-use devts::Node;
-use devts::sim::{Fault, MachineId, SimCluster, World};
+use devts::sim::{Fault, MachineId, SimCluster};
 use devts::why::{Cause, Rule, Sight, Standing, What, Why};
+use devts_fixtures::nodes::Quiet;
+use devts_fixtures::with_world;
 use std::time::Duration;
-
-struct Quiet;
-
-#[devts::node("quiet")]
-impl Node for Quiet {}
 
 /// Returns the report of node `reporter` about node `subject`, taken `after` the fault.
 fn why(fault: Fault, reporter: usize, subject: usize, after: Duration) -> Why {
@@ -18,9 +14,8 @@ fn why(fault: Fault, reporter: usize, subject: usize, after: Duration) -> Why {
 /// Applies each fault and waits for its duration. Then returns the report of node `reporter` about node
 /// `subject`.
 fn after_faults(faults: &[(Fault, Duration)], reporter: usize, subject: usize) -> Why {
-    let world = World::new(3);
-    let cluster = SimCluster::new(&world, 5, |place| devts::join(place.seeds(), Quiet));
-    let report = world.block_on(async {
+    with_world(3, async |world| {
+        let cluster = SimCluster::new(world, 5, |place| devts::join(place.seeds(), Quiet));
         cluster.form(Duration::from_secs(10)).await.expect("five nodes find each other");
         let id = cluster.node(subject).expect("the node is running").id();
         world.sleep(Duration::from_secs(5)).await;
@@ -29,8 +24,7 @@ fn after_faults(faults: &[(Fault, Duration)], reporter: usize, subject: usize) -
             world.sleep(*pause).await;
         }
         cluster.node(reporter).expect("the node is running").why(id).await.expect("the node is running")
-    });
-    report.expect("the simulation finishes")
+    })
 }
 
 fn n(number: usize) -> MachineId {
@@ -127,9 +121,8 @@ fn a_member_lost_by_one_observer_and_heard_by_others_stays() {
 
 #[test]
 fn reports_and_refutations_are_counted() {
-    let world = World::new(3);
-    let cluster = SimCluster::new(&world, 5, |place| devts::join(place.seeds(), Quiet));
-    let counted = world.block_on(async {
+    let [first, cut] = with_world(3, async |world| {
+        let cluster = SimCluster::new(world, 5, |place| devts::join(place.seeds(), Quiet));
         cluster.form(Duration::from_secs(10)).await.expect("five nodes find each other");
         for fault in [Fault::partition(n(5), [n(1), n(2), n(3), n(4)]), Fault::Heal] {
             cluster.apply(&fault).expect("the machines exist");
@@ -137,7 +130,6 @@ fn reports_and_refutations_are_counted() {
         }
         [0, 4].map(|node| cluster.node(node).expect("the node is running").counted().engine)
     });
-    let [first, cut] = counted.expect("the simulation finishes");
     assert!(first.reports_told >= 1 && first.reports_heard >= 3 && first.suspected >= 1, "{first:?}");
     assert_eq!([first.failed, first.rejoined, cut.failed, cut.rejoined], [1, 1, 4, 4], "{first:?} {cut:?}");
     assert!(cut.refuted >= 1, "{cut:?}");

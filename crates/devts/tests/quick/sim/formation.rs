@@ -7,16 +7,12 @@ use devts::security::Keyring;
 use devts::settings::OnMinority;
 use devts::sim::{Fault, MachineId, Place, Shared, SimCluster, World};
 use devts::{Builder, Config, Node};
+use devts_fixtures::nodes::Quiet;
+use devts_fixtures::{Operate, SECOND, with_world};
 use std::future::IntoFuture;
 use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
 const SEEDS: [&str; 5] = ["n1:4000", "n2:4000", "n3:4000", "n4:4000", "n5:4000"];
-
-struct Quiet;
-
-#[devts::node("quiet")]
-impl Node for Quiet {}
 
 /// Creates `nodes` nodes that share the same seed addresses and expect each other.
 fn expecting(
@@ -74,12 +70,11 @@ impl Node for Numbered {
 #[ignore = "slow"]
 fn restarted_majority_finds_the_surviving_members_through_one_dns_name() {
     for (seed, nodes) in (0..30).zip([3, 5, 7].into_iter().cycle()) {
-        let world = World::new(seed);
-        let make = move |_: &_| devts::join("store:4000", Numbered::default()).expect(nodes);
-        let cluster = SimCluster::new(&world, nodes, make);
-        let machines = (0..nodes).filter_map(|node| cluster.machine(node));
-        world.set_name("store", machines.map(|machine| machine.ip()).collect());
-        let outcome = world.block_on(async {
+        with_world(seed, async |world| {
+            let make = move |_: &_| devts::join("store:4000", Numbered::default()).expect(nodes);
+            let cluster = SimCluster::new(world, nodes, make);
+            let machines = (0..nodes).filter_map(|node| cluster.machine(node));
+            world.set_name("store", machines.map(|machine| machine.ip()).collect());
             let start = |nodes: std::ops::Range<usize>| {
                 nodes.for_each(|node| cluster.start(node).expect("the machine exists"));
             };
@@ -99,7 +94,6 @@ fn restarted_majority_finds_the_surviving_members_through_one_dns_name() {
                 assert_eq!(node.with(|numbered, _| numbered.0).await, Ok(7), "seed {seed}");
             }
         });
-        outcome.expect("the simulation finishes");
     }
 }
 
@@ -108,25 +102,21 @@ fn restarted_majority_finds_the_surviving_members_through_one_dns_name() {
 #[test]
 fn restarted_seeds_join_the_surviving_members() {
     for seed in crate::common::seeds() {
-        let world = World::new(seed);
-        let make = |_: &_| devts::join(&SEEDS[..3], Numbered::default()).expect(5);
-        let cluster = SimCluster::new(&world, 5, make);
-        let outcome = world.block_on(async {
-            (0..5).for_each(|node| cluster.start(node).expect("the machine exists"));
-            world.sleep(10 * SECOND).await;
+        with_world(seed, async |world| {
+            let make = |_: &_| devts::join(&SEEDS[..3], Numbered::default()).expect(5);
+            let cluster = SimCluster::new(world, 5, make);
+            cluster.start_together(0..5, 10 * SECOND).await;
             for node in cluster.running() {
                 assert_eq!(node.view().len(), 5, "seed {seed}");
                 node.with(|numbered, _| numbered.0 = 7).await.expect("the node is running");
             }
             (0..3)
                 .for_each(|node| cluster.apply(&Fault::kill(MachineId(node))).expect("the node is running"));
-            (0..3).for_each(|node| cluster.start(node).expect("the machine exists"));
-            world.sleep(20 * SECOND).await;
+            cluster.start_together(0..3, 20 * SECOND).await;
             for node in cluster.running() {
                 assert_eq!(node.with(|numbered, _| numbered.0).await, Ok(7), "seed {seed}");
             }
         });
-        outcome.expect("the simulation finishes");
     }
 }
 
@@ -135,54 +125,48 @@ fn restarted_seeds_join_the_surviving_members() {
 #[test]
 fn a_joiner_does_not_wait_for_a_sponsor_that_is_gone() {
     for after in (0..12).map(|step| Duration::from_millis(40 * step)) {
-        let world = World::new(1);
-        let make = |place: &Place| match place.node() {
-            2 => devts::join("store:4000", Quiet).must_join(),
-            _ => devts::join("n1:4000", Quiet),
-        };
-        let cluster = SimCluster::new(&world, 3, make);
-        let lead_to = |node: usize| {
-            world.set_name("store", vec![cluster.machine(node).expect("the machine exists").ip()])
-        };
-        lead_to(0);
-        let all = || (0..3).map(MachineId);
-        let outcome = world.block_on(async {
-            (0..2).for_each(|node| cluster.start(node).expect("the machine exists"));
-            world.sleep(5 * SECOND).await;
+        with_world(1, async |world| {
+            let make = |place: &Place| match place.node() {
+                2 => devts::join("store:4000", Quiet).must_join(),
+                _ => devts::join("n1:4000", Quiet),
+            };
+            let cluster = SimCluster::new(world, 3, make);
+            let lead_to = |node: usize| {
+                world.set_name("store", vec![cluster.machine(node).expect("the machine exists").ip()])
+            };
+            lead_to(0);
+            let all = || (0..3).map(MachineId);
+            cluster.start_together(0..2, 5 * SECOND).await;
             apply(
                 &cluster,
                 all()
                     .flat_map(|a| all().filter(move |b| a < *b).map(move |b| Fault::slow(a, b, SECOND / 20))),
             );
-            cluster.start(2).expect("the machine exists");
-            world.sleep(after).await;
+            cluster.start_and_wait(2, after).await;
             apply(&cluster, [Fault::power_off(MachineId(0))]);
             lead_to(1);
             world.sleep(14 * SECOND).await;
             assert!(cluster.node(2).is_some(), "the node has not joined; power loss after {after:?}");
         });
-        outcome.expect("the simulation finishes");
     }
 }
 
 #[test]
 fn out_of_range_option_is_refused_and_named_in_the_error() {
-    let world = World::new(1);
-    let machine = world.machine("n1");
-    let join = || devts::join((), Quiet).runtime(machine.clone());
-    let refused = [
-        ("remove_after", join().remove_after(SECOND / 2)),
-        ("expect", join().expect(2001)),
-        ("cluster", join().cluster("x".repeat(256))),
-        ("timeout", join().timeout(Duration::ZERO)),
-    ];
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let machine = world.machine("n1");
+        let join = || devts::join((), Quiet).runtime(machine.clone());
+        let refused = [
+            ("remove_after", join().remove_after(SECOND / 2)),
+            ("expect", join().expect(2001)),
+            ("cluster", join().cluster("x".repeat(256))),
+            ("timeout", join().timeout(Duration::ZERO)),
+        ];
         for (name, builder) in refused {
             let error = builder.await.expect_err(name).to_string();
             assert!(error.starts_with(&format!("`{name}` must be ")), "{error}");
         }
     });
-    outcome.expect("the simulation finishes");
 }
 
 #[test]
@@ -246,12 +230,11 @@ fn a_join_without_a_majority_names_the_missing_nodes() {
 
 #[test]
 fn node_does_not_start_alone_next_to_another_cluster_or_if_it_would_stop_in_a_minority() {
-    let world = World::new(1);
-    let start = |name: &str| {
-        let builder = devts::join("n1:4000", Quiet).runtime(world.machine(name));
-        builder.bind(format!("{name}:4000")).expect(3).start_alone(true)
-    };
-    let outcome = world.block_on(async {
+    with_world(1, async |world| {
+        let start = |name: &str| {
+            let builder = devts::join("n1:4000", Quiet).runtime(world.machine(name));
+            builder.bind(format!("{name}:4000")).expect(3).start_alone(true)
+        };
         let alone = start("n1").cluster("store").await.expect("the node starts alone");
         assert_eq!(alone.view().len(), 1);
         let misnamed = start("n2").cluster("stroe").await;
@@ -259,19 +242,17 @@ fn node_does_not_start_alone_next_to_another_cluster_or_if_it_would_stop_in_a_mi
         let contradictory = start("n3").on_minority(OnMinority::Stop).await;
         assert!(matches!(contradictory, Err(JoinError::Config(_))), "{contradictory:?}");
     });
-    outcome.expect("the simulation finishes");
 }
 
 #[test]
 fn no_majority_error_explains_the_problem_with_each_seed() {
-    let world = World::new(1);
-    let start = |node: usize, seeds: &[&str]| {
-        let name = format!("n{}", node + 1);
-        devts::join(seeds, Quiet).runtime(world.machine(&name)).bind(format!("{name}:4000"))
-    };
-    let keys: Keyring = Keyring::generate().expect("random").parse().expect("the key is valid");
-    let certificates = pki::Authority::new("test").certificates(&pki::node(&[]));
-    let outcome = world.block_on(async {
+    let outcome = with_world(1, async |world| {
+        let start = |node: usize, seeds: &[&str]| {
+            let name = format!("n{}", node + 1);
+            devts::join(seeds, Quiet).runtime(world.machine(&name)).bind(format!("{name}:4000"))
+        };
+        let keys: Keyring = Keyring::generate().expect("random").parse().expect("the key is valid");
+        let certificates = pki::Authority::new("test").certificates(&pki::node(&[]));
         let others = [
             start(0, &[]).security(keys.clone()).await,
             start(1, &[]).security(certificates).await,
@@ -297,7 +278,7 @@ fn no_majority_error_explains_the_problem_with_each_seed() {
         ],
         &["n1:4000 (the node is not admitted: not this one)"],
     ];
-    for (error, expected) in outcome.expect("the simulation finishes").into_iter().zip(expected) {
+    for (error, expected) in outcome.into_iter().zip(expected) {
         let JoinError::NoMajority { seeds, .. } = &error else { panic!("{error}") };
         assert_eq!(*seeds, expected);
     }
@@ -310,15 +291,14 @@ fn pause(set: impl Fn(Builder<Quiet>) -> Builder<Quiet> + Send + 'static) -> (u6
     let outcome = world.block_on(async {
         apply(&cluster, (0..3).map(|node| Fault::start(MachineId(node))));
         world.sleep(10 * SECOND).await;
-        let [first, paused] = [0, 2].map(|node| cluster.node(node).expect("the node is running"));
+        let [first, paused] = [0, 2].map(|node| cluster.handle(node));
         apply(&cluster, [Fault::pause(MachineId(2), 4 * SECOND)]);
         world.sleep(3 * SECOND).await;
         let stats = first.stats().await.expect("the node is running");
         let suspected = stats.peer(paused.id()).is_some_and(|peer| peer.is_suspected);
         world.sleep(20 * SECOND).await;
         assert_eq!(views(&cluster), [Some(3); 3]);
-        let failed =
-            (0..3).map(|node| cluster.node(node).expect("the node is running").counted().engine.failed);
+        let failed = (0..3).map(|node| cluster.handle(node).counted().engine.failed);
         (failed.sum(), suspected)
     });
     outcome.expect("the simulation finishes")
@@ -346,19 +326,18 @@ impl Node for Founder {
 #[ignore = "slow"]
 fn more_nodes_than_expected_form_one_cluster() {
     for seed in 0..8 * crate::common::seeds().end {
-        let world = World::new(seed);
-        let nodes = 4 + (seed % 9) as usize;
-        let seeds = match seed % 2 {
-            0 => vec!["shop:4000".to_owned()],
-            _ => (1..=nodes).map(|node| format!("n{node}:4000")).collect(),
-        };
-        let founders = Shared::<usize>::default();
-        let count = founders.clone();
-        let cluster =
-            SimCluster::new(&world, nodes, move |_| devts::join(&seeds, Founder(count.clone())).expect(3));
-        world.set_name("shop", (0..nodes).filter_map(|node| Some(cluster.machine(node)?.ip())).collect());
-        let spread_millis = [1, 50, 500][(world.random() % 3) as usize];
-        let outcome = world.block_on(async {
+        with_world(seed, async |world| {
+            let nodes = 4 + (seed % 9) as usize;
+            let seeds = match seed % 2 {
+                0 => vec!["shop:4000".to_owned()],
+                _ => (1..=nodes).map(|node| format!("n{node}:4000")).collect(),
+            };
+            let founders = Shared::<usize>::default();
+            let count = founders.clone();
+            let cluster =
+                SimCluster::new(world, nodes, move |_| devts::join(&seeds, Founder(count.clone())).expect(3));
+            world.set_name("shop", (0..nodes).filter_map(|node| Some(cluster.machine(node)?.ip())).collect());
+            let spread_millis = [1, 50, 500][(world.random() % 3) as usize];
             let mut waiting: Vec<usize> = (0..nodes).collect();
             while !waiting.is_empty() {
                 let next = waiting.swap_remove(world.random() as usize % waiting.len());
@@ -369,6 +348,5 @@ fn more_nodes_than_expected_form_one_cluster() {
             let views: Vec<usize> = cluster.running().iter().map(|node| node.view().len()).collect();
             assert_eq!((views, founders.get()), (vec![nodes; nodes], 1), "seed {seed}");
         });
-        outcome.expect("the simulation finishes");
     }
 }

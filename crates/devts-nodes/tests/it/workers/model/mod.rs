@@ -5,11 +5,11 @@
 
 mod expected;
 
-use super::hosts::{HOUR, SECOND};
 use crate::queues::{Instances, jobs, node, queues, three};
-use crate::workload::completes_within;
 use devts::sim::{Fault, MachineId, Shared, Sim, seeds};
 use devts::{Error, Result};
+use devts_fixtures::store::workload::completes_within;
+use devts_fixtures::{HOUR, SECOND};
 use devts_nodes::queue::{QueueError, Queues, RemoteQueues, Retry, Selection, Workers};
 use devts_nodes::store::{RemoteStore, Store};
 use expected::{

@@ -1,10 +1,10 @@
 //! Tests of `RateLimitLayer` while the owner of a key does not respond.
 
-use super::{Fleet, MILLISECOND, SECOND, call, fleet, layer, plain};
+use super::{Fleet, call, fleet, layer, plain};
 use crate::hub::fleet::DAY;
-use crate::logs;
 use axum::Router;
 use devts::sim::Fault;
+use devts_fixtures::{MILLISECOND, SECOND, gauge, logs};
 use devts_nodes::Hub;
 use devts_nodes::rate_limit::{RateLimitLayer, WhenUnavailable};
 use futures_util::future::join_all;
@@ -57,8 +57,7 @@ fn local_bucket_enforces_the_limit_for_all_layers_and_is_reported() {
 
         fleet.world.sleep(2 * SECOND).await;
         assert!(logs::contain("from a local bucket"));
-        let gauges = fleet.hub(0).node().stats().await?.gauges;
-        assert_eq!(gauges.iter().find(|gauge| gauge.name == "devts_hub_rate_limit_local").unwrap().value, 5);
+        assert_eq!(gauge(fleet.hub(0).node(), "devts_hub_rate_limit_local").await, Some(5));
         Ok(())
     });
 }

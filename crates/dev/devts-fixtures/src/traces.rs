@@ -1,5 +1,7 @@
 //! Runs a test in a simulated world, with a subscriber that records the exported spans.
 
+#![allow(clippy::disallowed_types, reason = "OpenTelemetry writes headers into a `HashMap`")]
+
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::World;
@@ -17,24 +19,22 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 
-pub(crate) const SECOND: Duration = Duration::from_secs(1);
-
 /// Where the subscriber's filter applies.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Filter {
+pub enum Filter {
     Global(&'static str),
     /// The filter applies only to the OpenTelemetry layer. Another layer enables all spans at `INFO`.
     PerLayer(&'static str),
 }
 
-pub(crate) const INFO: Filter = Filter::Global("info");
+pub const INFO: Filter = Filter::Global("info");
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Exported(Arc<Mutex<Vec<SpanData>>>);
+pub struct Exported(Arc<Mutex<Vec<SpanData>>>);
 
 impl Exported {
     /// Returns the spans that were closed since the previous call.
-    pub(crate) fn take(&self) -> Vec<SpanData> {
+    pub fn take(&self) -> Vec<SpanData> {
         std::mem::take(&mut self.0.lock().unwrap())
     }
 }
@@ -55,7 +55,7 @@ impl SpanProcessor for Exported {
     }
 }
 
-pub(crate) fn simulate(filter: Filter, test: impl AsyncFnOnce([Arc<dyn Runtime>; 3], Exported) -> Result) {
+pub fn simulate(filter: Filter, test: impl AsyncFnOnce([Arc<dyn Runtime>; 3], Exported) -> Result) {
     // `tracing` caches callsite interest for the whole process, so only one subscriber may be active at a
     // time.
     static SERIAL: Mutex<()> = Mutex::new(());
@@ -82,7 +82,7 @@ pub(crate) fn simulate(filter: Filter, test: impl AsyncFnOnce([Arc<dyn Runtime>;
 }
 
 /// Returns the span of an incoming HTTP request with the given trace id.
-pub(crate) fn http_request(trace: u128, tracestate: &str) -> Span {
+pub fn http_request(trace: u128, tracestate: &str) -> Span {
     let headers = HashMap::from([
         ("traceparent".to_owned(), format!("00-{trace:032x}-00000000000000aa-01")),
         ("tracestate".to_owned(), tracestate.to_owned()),
@@ -92,12 +92,12 @@ pub(crate) fn http_request(trace: u128, tracestate: &str) -> Span {
     span
 }
 
-pub(crate) fn is_in(span: &SpanData, trace: u128) -> bool {
+pub fn is_in(span: &SpanData, trace: u128) -> bool {
     span.span_context.trace_id() == TraceId::from(trace)
 }
 
 /// Counts the `turn` spans for `event` that belong to `trace`.
-pub(crate) fn turns(spans: &[SpanData], event: &str, trace: u128) -> usize {
+pub fn turns(spans: &[SpanData], event: &str, trace: u128) -> usize {
     let handles_event = |span: &SpanData| {
         span.attributes.iter().any(|field| field.key.as_str() == "event" && field.value.as_str() == event)
     };

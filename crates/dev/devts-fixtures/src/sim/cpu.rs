@@ -1,10 +1,10 @@
 //! A simulated host with one processor, on which code takes virtual time.
 
+use crate::forward;
 use devts::rt::{BoxFuture, Disk, Runtime, Transport};
 use devts::sim::{Machine, Shared};
 use std::cell::RefCell;
 use std::future::poll_fn;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::task::ready;
@@ -16,7 +16,7 @@ thread_local! {
 }
 
 /// Keeps all tasks of the calling task's [`Cpu`] from running for this long. It is free anywhere else.
-pub(crate) fn compute(time: Duration) {
+pub fn compute(time: Duration) {
     if let Some(cpu) = CURRENT.with_borrow(Clone::clone) {
         let until = cpu.now() + cpu.time_of(time);
         cpu.busy_until.with(|busy_until| *busy_until = until);
@@ -24,35 +24,35 @@ pub(crate) fn compute(time: Duration) {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Cpu {
+pub struct Cpu {
     host: Arc<dyn Runtime>,
     busy_until: Shared<Duration>,
     time_percent: Shared<u32>,
 }
 
 impl Cpu {
-    pub(crate) fn of(host: &Machine) -> Cpu {
+    pub fn of(host: &Machine) -> Cpu {
         let host = Arc::new(host.clone());
         Cpu { host, busy_until: Shared::default(), time_percent: Shared::default() }.taking_percent(100)
     }
 
     /// Leaves everything but the processor to this runtime, which must be of the same host.
-    pub(crate) fn on(self, host: impl Runtime) -> Cpu {
+    pub fn on(self, host: impl Runtime) -> Cpu {
         Cpu { host: Arc::new(host), ..self }
     }
 
     /// Makes all work take this percentage of the time that is passed to [`compute`].
-    pub(crate) fn taking_percent(self, time_percent: u32) -> Cpu {
+    pub fn taking_percent(self, time_percent: u32) -> Cpu {
         self.set_percent(time_percent);
         self
     }
 
-    pub(crate) fn set_percent(&self, time_percent: u32) {
+    pub fn set_percent(&self, time_percent: u32) {
         self.time_percent.with(|percent| *percent = time_percent);
     }
 
     /// Returns how long work takes here that takes `time` at 100 %.
-    pub(crate) fn time_of(&self, time: Duration) -> Duration {
+    pub fn time_of(&self, time: Duration) -> Duration {
         time * self.time_percent.get() / 100
     }
 
@@ -62,9 +62,8 @@ impl Cpu {
 }
 
 impl Runtime for Cpu {
-    fn name(&self) -> &'static str {
-        self.host.name()
-    }
+    forward!(host: name, blocking, blocking_disk, logging, fill_random, transport, disk);
+
     fn spawn(&self, mut task: BoxFuture<()>) {
         let cpu = self.clone();
         let mut turn: Option<BoxFuture<()>> = None;
@@ -88,23 +87,5 @@ impl Runtime for Cpu {
     }
     fn wall(&self) -> Duration {
         self.host.wall() + self.time_until_idle()
-    }
-    fn blocking(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<()> {
-        self.host.blocking(work)
-    }
-    fn blocking_disk(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<()> {
-        self.host.blocking_disk(work)
-    }
-    fn logging(&self, work: Box<dyn FnOnce() + Send>) {
-        self.host.logging(work);
-    }
-    fn fill_random(&self, buffer: &mut [u8]) -> io::Result<()> {
-        self.host.fill_random(buffer)
-    }
-    fn transport(&self) -> Arc<dyn Transport> {
-        self.host.transport()
-    }
-    fn disk(&self, directory: &Path) -> io::Result<Arc<dyn Disk>> {
-        self.host.disk(directory)
     }
 }

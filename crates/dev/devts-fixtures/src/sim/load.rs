@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub enum Outcome {
     Served,
     Busy,
     /// The call may have taken effect.
@@ -15,20 +15,16 @@ pub(crate) enum Outcome {
 }
 
 #[derive(Debug)]
-pub(crate) struct Call {
+pub struct Call {
     /// Counted from the start of the load.
-    pub(crate) during: Range<Duration>,
-    pub(crate) outcome: Outcome,
+    pub during: Range<Duration>,
+    pub outcome: Outcome,
 }
 
-pub(crate) struct Calls(pub(crate) Vec<Call>);
+pub struct Calls(pub Vec<Call>);
 
 /// Starts calls in phases, each of which is a rate per second and a number of seconds. `call` gets a number.
-pub(crate) async fn offer(
-    world: &World,
-    phases: &[(u32, u32)],
-    call: impl AsyncFn(usize) -> Outcome,
-) -> Calls {
+pub async fn offer(world: &World, phases: &[(u32, u32)], call: impl AsyncFn(usize) -> Outcome) -> Calls {
     let start = world.now();
     let gaps = phases.iter().flat_map(|(rate, seconds)| {
         std::iter::repeat_n(Duration::from_secs(1) / *rate, (rate * seconds) as usize)
@@ -44,12 +40,12 @@ pub(crate) async fn offer(
 }
 
 impl Calls {
-    pub(crate) fn count(&self, outcome: Outcome) -> usize {
+    pub fn count(&self, outcome: Outcome) -> usize {
         self.0.iter().filter(|call| call.outcome == outcome).count()
     }
 
     /// Counts the calls that have succeeded within these seconds.
-    pub(crate) fn served_in(&self, seconds: Range<u64>) -> usize {
+    pub fn served_in(&self, seconds: Range<u64>) -> usize {
         let is_counted =
             |call: &&Call| call.outcome == Outcome::Served && seconds.contains(&call.during.end.as_secs());
         self.0.iter().filter(is_counted).count()
@@ -57,7 +53,7 @@ impl Calls {
 
     /// Returns the longest time of the calls that have started from this second on. All must have succeeded.
     #[track_caller]
-    pub(crate) fn slowest_from(&self, second: u64) -> Duration {
+    pub fn slowest_from(&self, second: u64) -> Duration {
         let calls = Vec::from_iter(self.0.iter().filter(|call| call.during.start.as_secs() >= second));
         let failed = Vec::from_iter(calls.iter().filter(|call| call.outcome != Outcome::Served));
         assert!(

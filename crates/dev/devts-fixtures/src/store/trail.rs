@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// The last number that each client has sent.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Trail(pub(crate) BTreeMap<u64, u64>);
+pub struct Trail(pub BTreeMap<u64, u64>);
 
 impl Machine for Trail {
     const NAME: &'static str = "trail";
@@ -24,7 +24,7 @@ impl Machine for Trail {
 }
 
 /// Starts a call after each `gap`, without waiting for the earlier ones. Returns how many have succeeded.
-pub(crate) async fn pipeline(run: &Run<Store<Trail>>, node: usize, calls: u32, gap: Duration) -> usize {
+pub async fn pipeline(run: &Run<Store<Trail>>, node: usize, calls: u32, gap: Duration) -> usize {
     let Some(trail) = run.node(node).map(StoreHandle::from) else { return 0 };
     let client = run.random();
     let numbers = Shared::<u64>::default();

@@ -31,7 +31,7 @@ fn this_thread() -> ThreadId {
 }
 
 /// Starts capturing, and clears the lines of this thread. Each simulation runs on its own thread.
-pub(crate) fn capture() {
+pub fn capture() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         log::set_logger(&Lines).unwrap();
@@ -41,17 +41,17 @@ pub(crate) fn capture() {
 }
 
 /// Returns whether any thread has logged a line that contains `text`.
-pub(crate) fn contain(text: &str) -> bool {
+pub fn contain(text: &str) -> bool {
     LINES.lock().unwrap().iter().any(|(_, line)| line.contains(text))
 }
 
 /// Counts the lines that this thread has logged and that contain `text`.
-pub(crate) fn count(text: &str) -> usize {
+pub fn count(text: &str) -> usize {
     lines(text).len()
 }
 
 /// Returns the lines that this thread has logged and that contain `text`.
-pub(crate) fn lines(text: &str) -> Vec<String> {
+pub fn lines(text: &str) -> Vec<String> {
     let lines = LINES.lock().unwrap();
     let matching = lines.iter().filter(|(thread, line)| *thread == this_thread() && line.contains(text));
     matching.map(|(_, line)| line.clone()).collect()

@@ -3,12 +3,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-pub(crate) struct Source {
+pub struct Source {
     path: PathBuf,
     /// The path of the file's module, relative to the crate.
-    pub(crate) module: Vec<String>,
+    pub module: Vec<String>,
     /// The text without comments and unit tests.
-    pub(crate) code: String,
+    pub code: String,
 }
 
 fn rust_files(folder: &Path) -> Vec<PathBuf> {
@@ -18,8 +18,9 @@ fn rust_files(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// Returns the files in `src` whose paths end with none of `exempt`.
-pub(crate) fn sources(exempt: &[&str]) -> Vec<Source> {
-    let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+pub fn sources(exempt: &[&str]) -> Vec<Source> {
+    // At compile time, the variable would name this crate.
+    let src = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo runs the test")).join("src");
     let read = |path: PathBuf| {
         let relative = path.strip_prefix(&src).unwrap().with_extension("");
         let names = relative.iter().map(|name| name.to_str().unwrap().to_owned());
@@ -55,7 +56,7 @@ fn imports(source: &Source) -> Vec<Vec<String>> {
 }
 
 /// Asserts that each file imports only from its own layer and from those that are listed before it.
-pub(crate) fn assert_layered(sources: &[Source], layers: &[&str]) {
+pub fn assert_layered(sources: &[Source], layers: &[&str]) {
     let mut checked = 0;
     for source in sources {
         let file = source.path.display();

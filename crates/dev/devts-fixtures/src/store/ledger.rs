@@ -5,33 +5,36 @@ use devts::Result;
 use devts::rt::Disk;
 use devts::sim::Shared;
 use devts_store::{At, DiskMachine, Snapshot};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::io::ErrorKind;
+use std::marker::PhantomData;
 use std::sync::Arc;
 
-pub(crate) const FILE: &str = "ledger";
+pub const FILE: &str = "ledger";
 
 /// The entry for which `apply` also calls the hook with this name.
-pub(crate) const POISON: &str = "poison";
+pub const POISON: &str = "poison";
 
 /// The prefix of the entries for each of which `apply` calls the hook with this name.
-pub(crate) const COSTLY: &str = "costly";
+pub const COSTLY: &str = "costly";
 
 /// Runs at the start of each method with the method's name, and can make it fail.
-pub(crate) type Hook = Arc<dyn Fn(&str) -> Result + Send + Sync>;
+pub type Hook = Arc<dyn Fn(&str) -> Result + Send + Sync>;
 
-pub(crate) struct Ledger {
+pub struct Ledger {
     disk: Arc<dyn Disk>,
     position: Option<Vec<u8>>,
-    pub(crate) entries: Shared<Vec<Bytes>>,
-    pub(crate) hook: Shared<Option<Hook>>,
+    pub entries: Shared<Vec<Bytes>>,
+    pub hook: Shared<Option<Hook>>,
     /// The tag of its records for comparisons, or `None` if it has none.
-    pub(crate) tag: Option<u32>,
+    pub tag: Option<u32>,
     /// Whether entries from before the first command are declared as an import.
-    pub(crate) declares_imports: bool,
+    pub declares_imports: bool,
 }
 
 impl Ledger {
-    pub(crate) fn open(disk: Arc<dyn Disk>) -> Result<Ledger> {
+    pub fn open(disk: Arc<dyn Disk>) -> Result<Ledger> {
         let (position, stored) = match disk.read(FILE) {
             Err(error) if error.kind() == ErrorKind::NotFound => Default::default(),
             content => postcard::from_bytes(&content?)?,
@@ -47,7 +50,7 @@ impl Ledger {
 }
 
 /// Replaces the file atomically and durably.
-pub(crate) fn write(disk: &dyn Disk, position: Option<&[u8]>, entries: &[Bytes]) -> Result {
+pub fn write(disk: &dyn Disk, position: Option<&[u8]>, entries: &[Bytes]) -> Result {
     let file = disk.open("new")?;
     file.set_len(0)?;
     file.write_at(0, &postcard::to_allocvec(&(position, entries))?)?;
@@ -123,5 +126,48 @@ impl DiskMachine for Ledger {
 
     fn encode_reply(count: usize) -> Vec<u8> {
         count.to_string().into()
+    }
+}
+
+/// A command of a [`Release`].
+pub trait Command: Serialize + DeserializeOwned + Send + Sync + 'static {
+    /// Returns the entry that the command appends.
+    fn entry(self) -> Bytes {
+        Bytes::new()
+    }
+}
+
+/// A release of the ledger whose commands have the type `C`.
+pub struct Release<C>(Ledger, PhantomData<C>);
+
+impl<C> Release<C> {
+    pub fn of(ledger: Ledger) -> Release<C> {
+        Release(ledger, PhantomData)
+    }
+}
+
+impl<C: Command> DiskMachine for Release<C> {
+    const NAME: &'static str = Ledger::NAME;
+    type Command = C;
+    type Reply = usize;
+
+    fn applied(&mut self) -> Result<Option<Vec<u8>>> {
+        self.0.applied()
+    }
+
+    fn apply(&mut self, batch: Vec<(C, At)>, position: &[u8]) -> Result<Vec<usize>> {
+        self.0.apply(batch.into_iter().map(|(command, at)| (command.entry(), at)).collect(), position)
+    }
+
+    fn sync(&mut self) -> Result {
+        self.0.sync()
+    }
+
+    fn snapshot(&mut self) -> Result<Snapshot> {
+        self.0.snapshot()
+    }
+
+    fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
+        self.0.install(snapshot, position)
     }
 }

@@ -1,5 +1,4 @@
 //! A harness for a single engine. The test plays the role of its peers, frame by frame.
-#![allow(dead_code, unreachable_pub, missing_docs, reason = "each test module uses only part of the harness")]
 
 use bytes::Bytes;
 use devts_proto::checksum::crc32c;
@@ -31,6 +30,7 @@ pub struct LocalNode {
 }
 
 impl LocalNode {
+    #[expect(clippy::new_without_default, reason = "nothing needs the trait")]
     pub fn new() -> LocalNode {
         LocalNode::with(Config::default())
     }

@@ -10,7 +10,7 @@ const BOUND: Duration = Duration::from_secs(90);
 const RETRY: Duration = Duration::from_millis(250);
 
 /// Fails the run unless a write and a read succeed on every node soon after the faults are healed.
-pub(crate) fn must_recover<M: Machine>(sim: &mut Sim<Store<M>>) {
+pub fn must_recover<M: Machine>(sim: &mut Sim<Store<M>>) {
     sim.workload(async |run: Run<Store<M>>| {
         wait_until_over(&run).await;
         wait_until_all_work(run.cluster()).await
@@ -18,7 +18,7 @@ pub(crate) fn must_recover<M: Machine>(sim: &mut Sim<Store<M>>) {
 }
 
 /// Like [`must_recover`], for a store that runs beside the simulated node of each process.
-pub(crate) fn must_recover_beside<N: Node, M: Machine>(sim: &mut Sim<N>, store_of: fn(&N) -> StoreHandle<M>) {
+pub fn must_recover_beside<N: Node, M: Machine>(sim: &mut Sim<N>, store_of: fn(&N) -> StoreHandle<M>) {
     sim.workload(async move |run: Run<N>| {
         wait_until_over(&run).await;
         let run = &run;
@@ -31,7 +31,7 @@ pub(crate) fn must_recover_beside<N: Node, M: Machine>(sim: &mut Sim<N>, store_o
 }
 
 /// Waits until a write and a read have succeeded on each node.
-pub(crate) async fn wait_until_all_work<M: Machine>(cluster: &SimCluster<Store<M>>) -> Result {
+pub async fn wait_until_all_work<M: Machine>(cluster: &SimCluster<Store<M>>) -> Result {
     let probe = move |index| async move {
         write_and_read(cluster.node(index).ok_or_else(not_running)?.into(), index).await
     };
@@ -39,7 +39,7 @@ pub(crate) async fn wait_until_all_work<M: Machine>(cluster: &SimCluster<Store<M
 }
 
 /// Retries `probe` with the index of each node until it succeeds, for as long as a recovery may take.
-pub(crate) async fn wait_until_each<F>(world: &World, nodes: usize, probe: impl Fn(usize) -> F) -> Result
+pub async fn wait_until_each<F>(world: &World, nodes: usize, probe: impl Fn(usize) -> F) -> Result
 where
     F: Future<Output = Result>,
 {
@@ -58,7 +58,7 @@ where
     Ok(())
 }
 
-pub(crate) async fn write_and_read<M: Machine>(store: StoreHandle<M>, index: usize) -> Result {
+pub async fn write_and_read<M: Machine>(store: StoreHandle<M>, index: usize) -> Result {
     let key = format!("recovered/{index}");
     let version = store.put(&key, "").await?;
     let found = store.get(&key).await?;
@@ -66,7 +66,7 @@ pub(crate) async fn write_and_read<M: Machine>(store: StoreHandle<M>, index: usi
     Ok(())
 }
 
-pub(crate) fn not_running() -> Error {
+pub fn not_running() -> Error {
     Error::msg("it is not running")
 }
 

@@ -6,7 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 ///
 /// The default is one seed, or 20 if `DEVTS_ALL_SEEDS` is set. `DEVTS_SIM_RUNS` sets their number, and
 /// `DEVTS_SEED` selects a single one. A failure prints the command that reproduces it.
-pub(crate) fn from_seeds(command: &str, mut run: impl FnMut(u64)) -> u64 {
+pub fn from_seeds(command: &str, mut run: impl FnMut(u64)) -> u64 {
     let default = if std::env::var_os("DEVTS_ALL_SEEDS").is_some() { 20 } else { 1 };
     let seeds = match number("DEVTS_SEED") {
         Some(seed) => seed..seed + 1,
