@@ -1,7 +1,6 @@
 //! `ledger ADDRESS DIRECTORY SEEDS`: a replicated list of lines that each of three nodes persists on disk.
 //!
-//! `ledger-crashes` in `crates/dev/devts-rigs` is a client for this node. It appends lines while it kills the
-//! nodes.
+//! A client appends a line with the request [`Book`], and lists the lines of a node with [`Numbers`].
 
 use devts::{Context, Event, Node, Process, Result};
 use devts_examples::{argument, run};

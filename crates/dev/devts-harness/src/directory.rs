@@ -1,5 +1,6 @@
 //! Temporary directories.
 
+use crate::{Error, Result};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::{env, fs, process};
@@ -18,13 +19,18 @@ impl Directory {
     ///
     /// Panics if the directory cannot be created.
     pub fn new(name: &str) -> Directory {
+        Directory::within(&env::temp_dir(), name).unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    /// Like [`new`](Self::new), but in `parent`, which is created if it is missing.
+    pub fn within(parent: &Path, name: &str) -> Result<Directory> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
-        let path =
-            env::temp_dir().join(format!("devts-{name}-{}-{}", process::id(), COUNT.fetch_add(1, Relaxed)));
+        let path = parent.join(format!("devts-{name}-{}-{}", process::id(), COUNT.fetch_add(1, Relaxed)));
         // A killed process with the same id may have left it behind.
         let _ = fs::remove_dir_all(&path);
-        fs::create_dir_all(&path).unwrap_or_else(|error| panic!("cannot create {}: {error}", path.display()));
-        Directory { path, is_kept: false }
+        fs::create_dir_all(&path)
+            .map_err(|error| Error(format!("cannot create {}: {error}", path.display())))?;
+        Ok(Directory { path, is_kept: false })
     }
 
     /// Returns the path of the directory.

@@ -3,6 +3,7 @@
 //! | Task | Use |
 //! |---|---|
 //! | Start a process, write to it, read its output and send it signals | [`Child`] |
+//! | Start, call, stop and replace the processes of a cluster | [`Fleet`] |
 //! | Run a process to completion | [`run`] |
 //! | Find a program that cargo has built | [`example`], [`binary`] |
 //! | Reserve ports | [`free_port`], [`free_ports`] |
@@ -15,6 +16,7 @@
 mod child;
 mod directory;
 mod error;
+mod fleet;
 pub mod http;
 pub mod huge_pages;
 mod output;
@@ -28,6 +30,7 @@ mod wait;
 pub use child::Child;
 pub use directory::Directory;
 pub use error::{Error, Result};
+pub use fleet::{Fleet, Logs};
 pub use output::Output;
 pub use ports::{free_port, free_ports, reserve_port};
 pub use programs::{binary, example};

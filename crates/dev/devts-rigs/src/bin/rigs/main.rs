@@ -6,20 +6,20 @@
 //!
 //! A rig starts its child processes by running this binary again, with its own name and a flag.
 
+#[cfg(any(feature = "stress", feature = "upgrades"))]
+mod child;
 #[cfg(feature = "stress")]
 mod deployments;
 #[cfg(feature = "upgrades")]
 mod hangs;
-#[cfg(any(feature = "stress", feature = "upgrades"))]
-mod input;
 #[cfg(feature = "upgrades")]
 mod killed;
 #[cfg(feature = "stress")]
 mod leadership;
-#[cfg(feature = "stress")]
-mod ledger_crashes;
 #[cfg(feature = "upgrades")]
 mod neighbours;
+#[cfg(any(feature = "stress", feature = "upgrades"))]
+mod parent;
 #[cfg(all(feature = "stress", target_os = "linux"))]
 mod power_failures;
 #[cfg(feature = "upgrades")]
@@ -43,10 +43,6 @@ use std::process::ExitCode;
 /// example, because that code reads its own arguments from the first position on.
 const RIG_VARIABLE: &str = "RIGS_NAME";
 
-/// The timeout for each wait for an instance, allowing for a busy machine.
-#[cfg(any(feature = "stress", feature = "upgrades"))]
-const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);
-
 /// A subcommand.
 struct Rig {
     name: &'static str,
@@ -64,8 +60,6 @@ const RIGS: &[Rig] = &[
     killed::RIG,
     #[cfg(feature = "stress")]
     leadership::RIG,
-    #[cfg(feature = "stress")]
-    ledger_crashes::RIG,
     #[cfg(feature = "upgrades")]
     neighbours::RIG,
     #[cfg(all(feature = "stress", target_os = "linux"))]

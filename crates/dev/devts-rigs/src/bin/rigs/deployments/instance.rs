@@ -1,14 +1,12 @@
 //! One instance of the service. It keeps writing until its shutdown signal, and executes the commands on
 //! stdin. Closing stdin has the effect of `SIGTERM`.
 //!
-//! | line on stdout | meaning |
-//! |---|---|
-//! | `ok RESPONSE`, `error TEXT` | the result of a command |
-//! | `acknowledged ID`, `ran ID` | a write has succeeded, or a worker has run a job |
+//! It prints `wrote ID` when a write has succeeded, and `ran ID` when a worker has run a job.
 
 use super::releases::Release;
+use crate::child::{self, keep_writing};
 use devts::{Error, Process, Result};
-use devts_examples::{argument, say};
+use devts_examples::say;
 use devts_nodes::Services;
 use devts_nodes::store::{Store, StoreHandle};
 use devts_nodes::streams::{Cursor, Retention, StreamItem, Streams};
@@ -23,21 +21,18 @@ const INTERVAL: Duration = Duration::from_millis(50);
 const NAME: &str = "load";
 
 pub(crate) fn run<R: Release>() -> Result {
-    env_logger::init_from_env(env_logger::Env::default().default_filter_or("info,tracing::span=off"));
-    devts::block_on(async {
-        let process = Process::from_env()?;
+    child::run(async |process| {
         let services = Services::start(&process).await?;
         let retention = Retention { age: Duration::from_secs(3600), ..Retention::default() };
         let streams = Streams::start_with(&process, retention).await?;
         let orders = process.join(Store::open(process.path("orders")?)?.machine::<R>()).await?.into();
         services.queue::<String>(NAME).workers(8, async |job| say(format_args!("ran {job}")));
-        let instance = Instance::<R> { name: argument(3, "the name")?, process, services, streams, orders };
+        let instance = Instance::<R> { process, services, streams, orders };
         instance.process.run_until(instance.serve()).await
     })
 }
 
 struct Instance<R: Release> {
-    name: String,
     process: Process,
     services: Services,
     streams: Streams,
@@ -47,11 +42,12 @@ struct Instance<R: Release> {
 impl<R: Release> Instance<R> {
     /// Like an HTTP server, this returns after the shutdown signal once its subscriptions have ended.
     async fn serve(&self) {
+        let clock = self.orders.node();
         let writes = join4(
-            self.keep_writing("job", async |id| Ok(self.services.queue(NAME).push(id).await?)),
-            self.keep_writing("message", async |id| Ok(self.streams.append(NAME, id).await?)),
-            self.keep_writing("order", async |id| Ok(self.orders.apply(R::order(id)).await?)),
-            self.keep_writing("key", async |id| Ok(self.services.kv().put(id, "").await?)),
+            keep_writing(clock, INTERVAL, "job", async |id| Ok(self.services.queue(NAME).push(id).await?)),
+            keep_writing(clock, INTERVAL, "message", async |id| Ok(self.streams.append(NAME, id).await?)),
+            keep_writing(clock, INTERVAL, "order", async |id| Ok(self.orders.apply(R::order(id)).await?)),
+            keep_writing(clock, INTERVAL, "key", async |id| Ok(self.services.kv().put(id, "").await?)),
         );
         let subscriptions = join3(
             self.streams.subscribe::<String>(NAME, None).count(),
@@ -62,31 +58,13 @@ impl<R: Release> Instance<R> {
         select(pin!(writes), pin!(server)).await;
     }
 
-    /// A write may fail, because the machine is too busy or an instance does not know the command yet.
-    async fn keep_writing<T>(&self, kind: &str, write: impl AsyncFn(String) -> Result<T>) {
-        for number in 0_u64.. {
-            let id = format!("{kind}/{}/{number}", self.name);
-            match write(id.clone()).await {
-                Ok(_) => say(format_args!("acknowledged {id}")),
-                Err(error) => log::info!("cannot write {id}: {error}"),
-            }
-            self.orders.node().sleep(INTERVAL).await;
-        }
-    }
-
     async fn execute_commands(&self) {
-        let commands = crate::input::lines();
-        while let Ok(command) = commands.recv().await {
-            let result = match command.as_str() {
-                "probe" => self.process.can_serve().map(|()| String::new()).map_err(Error::from),
-                "list" => self.list().await.map(|ids| ids.join(" ")),
-                _ => Err(Error::msg(format!("unknown command {command:?}"))),
-            };
-            match result {
-                Ok(response) => say(format_args!("ok {response}")),
-                Err(error) => say(format_args!("error {}", format!("{error:?}").replace('\n', " "))),
-            }
-        }
+        child::serve(async |command| match command {
+            ["probe"] => Ok(self.process.can_serve().map(|()| String::new())?),
+            ["list"] => Ok(self.list().await?.join(" ")),
+            _ => Err(Error::msg("unknown command")),
+        })
+        .await;
         self.process.drain();
     }
 

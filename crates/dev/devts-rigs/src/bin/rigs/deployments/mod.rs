@@ -11,22 +11,24 @@
 //! ```
 
 mod instance;
-mod platform;
 mod releases;
 
 use crate::Rig;
+use crate::parent::{call_everywhere, call_until_ok, require, require_writes, retry, secure, with_fleet};
 use devts::Result;
 use devts_examples::{argument, say};
-use platform::Platform;
+use devts_harness::Fleet;
 use releases::{First, Release, Second};
-use std::path::Path;
 use std::process::Termination;
+use std::time::{Duration, Instant};
 
 pub(crate) const RIG: Rig =
     Rig { name: "deployments", arguments: "ROUNDS BURNERS", main: || main().report() };
 
 const OLD: [usize; 3] = [0, 1, 2];
 const NEW: [usize; 3] = [3, 4, 5];
+/// When a supervisor would kill a stopping instance.
+const KILL_AFTER: Duration = Duration::from_secs(30);
 
 fn main() -> Result {
     match std::env::args().nth(2).as_deref() {
@@ -44,32 +46,73 @@ fn run_rounds(rounds: usize, burners: usize) -> Result {
             }
         });
     }
-    let directory = std::env::temp_dir().join(format!("devts-deployments-{}", std::process::id()));
-    say(format_args!("the data and logs are in {}", directory.display()));
     for round in 1..=rounds {
-        std::fs::create_dir(&directory)?;
-        say(format_args!("round {round}: {}", upgrade_and_replace(&directory)?));
-        std::fs::remove_dir_all(&directory)?;
+        let summary = with_fleet(RIG.name, OLD.len() + NEW.len(), upgrade_and_replace)?;
+        say(format_args!("round {round}: {summary}"));
     }
     Ok(())
 }
 
 /// Runs one round, and returns its summary.
-fn upgrade_and_replace(directory: &Path) -> Result<String> {
-    let mut platform = Platform::new(directory, OLD.len() + NEW.len())?;
-    platform.start::<First>(&OLD)?;
-    platform.check()?;
-    for host in OLD {
-        platform.stop(&[host])?;
-        platform.start::<Second>(&[host])?;
+fn upgrade_and_replace(fleet: Fleet) -> Result<String> {
+    let fleet = &mut secure(fleet)?;
+    start::<First>(fleet, &OLD)?;
+    check(fleet)?;
+    for index in OLD {
+        stop(fleet, &[index])?;
+        start::<Second>(fleet, &[index])?;
     }
-    platform.check()?;
-    platform.start::<Second>(&NEW)?;
-    let replacement = platform.stop(&OLD)?;
-    let writes = platform.check()?;
-    let shutdown = platform.stop(&NEW)?;
+    check(fleet)?;
+    start::<Second>(fleet, &NEW)?;
+    let replacement = stop(fleet, &OLD)?;
+    let writes = check(fleet)?;
+    let shutdown = stop(fleet, &NEW)?;
     Ok(format!(
         "all {writes} acknowledged writes are kept; the replaced instances stopped in {replacement:.1?}, and the \
          whole cluster in {shutdown:.1?}"
     ))
+}
+
+/// Starts instances together, with each other and the running ones as seeds, and waits until they can serve.
+fn start<R: Release>(fleet: &mut Fleet, indexes: &[usize]) -> Result {
+    let seeds = [&fleet.running(), indexes].concat();
+    let seeds = Vec::from_iter(seeds.into_iter().map(|index| fleet.address(index).to_string()));
+    fleet.set_for_all("DEVTS_SEEDS", &seeds.join(","));
+    for &index in indexes {
+        fleet.start(index, std::env::current_exe()?, &[RIG.name, R::FLAG])?;
+    }
+    probe(fleet, indexes)
+}
+
+fn probe(fleet: &mut Fleet, indexes: &[usize]) -> Result {
+    indexes.iter().try_for_each(|index| call_until_ok(fleet, *index, "probe").map(drop))
+}
+
+/// Stops instances together, and returns how long that took.
+fn stop(fleet: &mut Fleet, indexes: &[usize]) -> Result<Duration> {
+    // This detects an instance that has exited by itself, even with code 0.
+    probe(fleet, indexes)?;
+    let started = Instant::now();
+    indexes.iter().for_each(|index| fleet[*index].close_stdin());
+    indexes.iter().try_for_each(|index| fleet.stop(*index))?;
+    let took = started.elapsed();
+    require(took < KILL_AFTER, format!("the instances {indexes:?} took {took:.1?} to stop"))?;
+    Ok(took)
+}
+
+/// Checks that every instance can write to all stores and has all acknowledged writes, and that all
+/// acknowledged jobs run. Returns the number of writes and jobs.
+fn check(fleet: &mut Fleet) -> Result<usize> {
+    call_everywhere(fleet, "probe")?;
+    let expected = fleet.reports("wrote").clone();
+    retry(|| {
+        // A job may have run on any instance, so all must report before the first comparison.
+        let mut listings = Vec::new();
+        for index in fleet.running() {
+            listings.push((index, fleet.call(index, "list")?));
+        }
+        let writes = || expected.difference(fleet.reports("ran"));
+        listings.iter().try_for_each(|(index, listing)| require_writes(*index, listing, writes()))
+    })?;
+    Ok(expected.len())
 }

@@ -1,14 +1,11 @@
-//! One instance, with a plain node and a store. It responds to each line on stdin with `ok` and a number, or
-//! with an error.
+//! One instance, with a plain node and a store. It responds to each command with a number.
 
+use crate::child;
 use devts::{Context, Error, Event, Node, NodeHandle, Process, Result};
-use devts_examples::say;
 use devts_nodes::store::{At, DiskMachine, OnDisk, Snapshot, Store, StoreHandle};
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
-
-pub(super) const FLAG: &str = "--instance";
 
 const PAUSE: Duration = Duration::from_millis(50);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -93,27 +90,16 @@ struct Instance {
 }
 
 pub(super) fn main() -> Result {
-    env_logger::init();
-    devts::block_on(async {
-        let process = Process::from_env()?;
+    child::run(async |process| {
         let desk = process.join(Desk::default()).await?;
         let tally = process.join(Store::on(process.disk("tally")?).disk_machine(Tally::default())).await?;
-        Instance { process, desk, tally: tally.into() }.execute_commands().await;
+        let instance = Instance { process, desk, tally: tally.into() };
+        child::serve(async |command| Ok(instance.execute(command[0]).await?.to_string())).await;
         Ok(())
     })
 }
 
 impl Instance {
-    async fn execute_commands(&self) {
-        let commands = crate::input::lines();
-        while let Ok(command) = commands.recv().await {
-            match self.execute(&command).await {
-                Ok(number) => say(format_args!("ok {number}")),
-                Err(error) => say(error.to_string().replace('\n', " ")),
-            }
-        }
-    }
-
     async fn execute(&self, command: &str) -> Result<u64> {
         match command {
             "ready" => self.process.ready()?,

@@ -14,17 +14,21 @@
 
 mod instance;
 
-use crate::{Rig, TIMEOUT};
-use devts::{Error, Result};
+use crate::parent::{require, with_fleet};
+use crate::{Rig, child};
+use devts::Result;
 use devts_examples::say;
-use devts_harness::{Child, Directory, free_ports};
+use devts_harness::Fleet;
 use std::path::Path;
-use std::process::{Command, Termination};
+use std::process::Termination;
 use std::time::{Duration, Instant};
 
 pub(crate) const RIG: Rig = Rig { name: "hangs", arguments: "[OLD_BINARY]", main: || main().report() };
 
 const INSTANCES: usize = 3;
+/// The instance that is going to hang, and the others.
+const SICK: usize = 0;
+const HEALTHY: [usize; 2] = [1, 2];
 const INTERVAL: Duration = Duration::from_millis(200);
 /// The timeout of each step. The longest one takes 75 s.
 const STEP_TIMEOUT: Duration = Duration::from_secs(180);
@@ -32,75 +36,64 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(180);
 fn main() -> Result {
     let current = std::env::current_exe()?;
     match std::env::args().nth(2).as_deref() {
-        Some(instance::FLAG) => instance::main(),
-        None => Cluster::start("current", &current, &current)?.check(),
+        Some(child::FLAG) => instance::main(),
+        None => run("current", &current, &current),
         Some(old) => std::thread::scope(|scope| {
-            let with_old_peers = scope.spawn(|| Cluster::start("old-peers", &current, old.as_ref())?.check());
-            Cluster::start("new-peers", old.as_ref(), &current)?.check()?;
+            let with_old_peers = scope.spawn(|| run("old-peers", &current, old.as_ref()));
+            run("new-peers", old.as_ref(), &current)?;
             with_old_peers.join().expect("the check does not panic")
         }),
     }
 }
 
-/// Its processes are killed on drop.
+fn run(name: &'static str, of_sick: &Path, of_others: &Path) -> Result {
+    with_fleet(name, INSTANCES, |mut fleet| {
+        for index in 0..INSTANCES {
+            fleet.start(index, if index == SICK { of_sick } else { of_others }, &[RIG.name, child::FLAG])?;
+        }
+        Cluster { name, fleet, visits: 0, commands: 0 }.check()
+    })
+}
+
 struct Cluster {
     name: &'static str,
-    /// The first one is going to hang.
-    instances: Vec<Child>,
+    fleet: Fleet,
     visits: u64,
     commands: u64,
-    _directory: Directory,
 }
 
 impl Cluster {
-    fn start(name: &'static str, of_sick: &Path, of_others: &Path) -> Result<Cluster> {
-        let directory = Directory::new(name);
-        let ports = (free_ports(INSTANCES)?..).take(INSTANCES);
-        let addresses = Vec::from_iter(ports.map(|port| format!("127.0.0.1:{port}")));
-        let start = |index: usize| {
-            let mut command = Command::new(if index == 0 { of_sick } else { of_others });
-            command
-                .args([RIG.name, instance::FLAG])
-                .env("DEVTS_SEEDS", addresses.join(","))
-                .env("DEVTS_EXPECT", INSTANCES.to_string())
-                .env("DEVTS_BIND", &addresses[index])
-                .env("DEVTS_DATA", directory.path().join(index.to_string()));
-            Ok(Child::start(format!("{name}: instance {index}"), &mut command)?.with_timeout(TIMEOUT))
-        };
-        let instances = (0..INSTANCES).map(start).collect::<Result<_>>()?;
-        Ok(Cluster { name, instances, visits: 0, commands: 0, _directory: directory })
-    }
-
     fn check(mut self) -> Result {
         self.wait_until("all are ready", |cluster| {
-            Ok(cluster.instances.iter().all(|instance| ask(instance, "ready").is_ok()))
+            Ok((0..INSTANCES).all(|index| cluster.call(index, "ready").is_ok()))
         })?;
-        ask(&self.instances[0], "hang")?;
+        self.call(SICK, "hang")?;
         self.work_until("the replica is out", |cluster, _| {
-            ask(&cluster.instances[0], "serves").is_err_and(|why| why.to_string().contains("make progress"))
+            cluster.call(SICK, "serves").is_err_and(|why| why.to_string().contains("make progress"))
         })?;
         self.work_until("an event is confirmed without it", |_, is_confirmed| is_confirmed)?;
-        ask(&self.instances[0], "heal")?;
+        self.call(SICK, "heal")?;
         self.work_until("it serves again", |cluster, is_confirmed| {
-            is_confirmed && ask(&cluster.instances[0], "serves").is_ok()
+            is_confirmed && cluster.call(SICK, "serves").is_ok()
         })?;
-        let found = [ask(&self.instances[0], "visits")?, ask(&self.instances[0], "count")?];
+        let found = [self.call(SICK, "visits")?, self.call(SICK, "count")?];
         let expected = [self.visits, self.commands + 1];
-        if found != expected {
-            return Err(Error::msg(format!("it has {found:?} events and commands instead of {expected:?}")));
-        }
-        Ok(())
+        require(found == expected, format!("it has {found:?} events and commands instead of {expected:?}"))
+    }
+
+    fn call(&mut self, index: usize, command: &str) -> Result<u64> {
+        Ok(self.fleet.call(index, command)?.parse()?)
     }
 
     /// Uses the healthy instances. `is_done` also learns whether their latest event was confirmed.
-    fn work_until(&mut self, what: &str, is_done: impl Fn(&Cluster, bool) -> bool) -> Result {
+    fn work_until(&mut self, what: &str, is_done: impl Fn(&mut Cluster, bool) -> bool) -> Result {
         self.wait_until(what, |cluster| {
-            for instance in &cluster.instances[1..] {
-                ask(instance, "serves")?;
-                cluster.commands = ask(instance, "count")?;
+            for index in HEALTHY {
+                cluster.call(index, "serves")?;
+                cluster.commands = cluster.call(index, "count")?;
             }
             cluster.visits += 1;
-            let is_confirmed = ask(&cluster.instances[1], "visit").is_ok();
+            let is_confirmed = cluster.call(HEALTHY[0], "visit").is_ok();
             Ok(is_done(cluster, is_confirmed))
         })
     }
@@ -108,19 +101,13 @@ impl Cluster {
     fn wait_until(&mut self, what: &str, mut is_done: impl FnMut(&mut Cluster) -> Result<bool>) -> Result {
         let start = Instant::now();
         while !is_done(self)? {
-            if start.elapsed() > STEP_TIMEOUT {
-                return Err(Error::msg(format!("{}: timed out waiting until {what}", self.name)));
-            }
+            require(
+                start.elapsed() <= STEP_TIMEOUT,
+                format!("{}: timed out waiting until {what}", self.name),
+            )?;
             std::thread::sleep(INTERVAL);
         }
         say(format_args!("{}: {what} after {:.0?}", self.name, start.elapsed()));
         Ok(())
     }
-}
-
-fn ask(instance: &Child, command: &str) -> Result<u64> {
-    let response = instance.query(command)?;
-    let number =
-        response.strip_prefix("ok ").ok_or_else(|| instance.error(format!("{command}: {response}")))?;
-    Ok(number.parse()?)
 }

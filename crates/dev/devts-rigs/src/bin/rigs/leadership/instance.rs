@@ -1,5 +1,4 @@
-//! One instance. It responds to each line on stdin with `ok RESPONSE` or an error, and stops when stdin
-//! closes.
+//! One instance. It executes these commands, and stops when stdin closes.
 //!
 //! | command | effect |
 //! |---|---|
@@ -10,17 +9,15 @@
 //! | `votes` | returns whether the instance is a voter |
 
 use super::delay;
+use crate::child;
 use devts::process::variable;
 use devts::rt::Runtime;
 use devts::{Error, FeedItem, Process, Result};
-use devts_examples::say;
 use devts_nodes::store::{At, Machine, Store, StoreHandle, status};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant, SystemTime};
-
-pub(crate) const FLAG: &str = "--instance";
 
 #[derive(Default, Serialize, Deserialize)]
 struct Counter(u64);
@@ -40,19 +37,13 @@ pub(crate) fn wall_clock() -> Duration {
 }
 
 pub(crate) async fn run(runtime: Arc<dyn Runtime>) -> Result {
-    let commands = crate::input::lines();
     let process = Process::from_env()?.with_runtime(runtime.clone());
     let mut node = process.join(Store::on(process.disk("store")?).machine::<Counter>());
     if let Some((advertised, bound)) = variable("DEVTS_ADVERTISE")?.zip(variable("DEVTS_BIND")?) {
         node = node.transport(delay::Distant::new(&*runtime, advertised.parse()?, bound.parse()?)?);
     }
     let mut instance = Instance::new(process.clone(), node.await?.into());
-    while let Ok(command) = commands.recv().await {
-        match instance.execute(&command).await {
-            Ok(response) => say(format_args!("ok {response}")),
-            Err(error) => say(error),
-        }
-    }
+    child::serve(async |command| instance.execute(command).await).await;
     process.stop().await
 }
 
@@ -82,9 +73,9 @@ impl Instance {
         Instance { process, store, named_at, is_writing: Arc::default(), writers: Vec::new() }
     }
 
-    async fn execute(&mut self, command: &str) -> Result<String> {
+    async fn execute(&mut self, command: &[&str]) -> Result<String> {
         let node = self.store.node().clone();
-        match command.split(' ').collect::<Vec<_>>()[..] {
+        match command {
             ["ready"] => {
                 while self.process.ready().is_err() {
                     node.sleep(Duration::from_millis(10)).await;

@@ -8,16 +8,14 @@
 //! ```
 
 mod delay;
-mod fleet;
 mod instance;
 
-use crate::Rig;
+use crate::parent::{require, with_fleet};
+use crate::{Rig, child};
 use devts::{Error, Result};
 use devts_examples::{argument, run, say};
-use devts_harness::free_ports;
-use fleet::{Fleet, Place};
-use std::path::Path;
-use std::process::ExitCode;
+use devts_harness::Fleet;
+use std::process::{Command, ExitCode};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -26,53 +24,90 @@ pub(crate) const RIG: Rig = Rig { name: "leadership", arguments: "REPLACEMENTS",
 /// How often the leadership is moved, and how often the leader is killed.
 const ROUNDS: usize = 10;
 const PAUSE: Duration = Duration::from_secs(1);
+const VOTERS: [usize; 3] = [0, 1, 2];
+/// The non-voters, which are behind a [`delay`].
+const DISTANT: [usize; 2] = [3, 4];
 
 fn main() -> ExitCode {
     match std::env::args().nth(2).as_deref() {
-        Some(instance::FLAG) => run(instance::run),
+        Some(child::FLAG) => run(instance::run),
         _ => run(async |_| measure()),
     }
 }
 
 fn measure() -> Result {
     let replacements = argument(2, "the number of replacements")?;
-    let directory = std::env::temp_dir().join(format!("devts-leadership-{}", std::process::id()));
-    say(format_args!("the data and logs are in {}", directory.display()));
-    let port = free_ports(usize::from(4 * fleet::PORTS))?;
-    non_voters(&directory, port, replacements)?;
-    zones(&directory, port + 2 * fleet::PORTS, replacements)?;
-    let mut fleet = Fleet::start(&directory.join("moves"), port + 3 * fleet::PORTS, &[Place::Home; 3])?;
-    moves(&mut fleet)?;
-    kills(&mut fleet)?;
-    drop(fleet);
-    Ok(std::fs::remove_dir_all(directory)?)
+    with_fleet("without", 3, |without| {
+        with_fleet("with", 5, |with| non_voters(without, with, replacements))
+    })?;
+    with_fleet("zones", 6, |fleet| zones(fleet, replacements))?;
+    with_fleet("moves", 3, |mut fleet| {
+        start(&mut fleet)?;
+        moves(&mut fleet)?;
+        kills(&mut fleet)
+    })
+}
+
+fn start(fleet: &mut Fleet) -> Result {
+    fleet.start_all(std::env::current_exe()?, &[RIG.name, child::FLAG])?;
+    fleet.running().into_iter().try_for_each(|index| Ok(fleet.call(index, "ready").map(drop)?))
+}
+
+fn restart(fleet: &mut Fleet, index: usize) -> Result {
+    fleet.restart(index)?;
+    Ok(fleet.call(index, "ready").map(drop)?)
+}
+
+/// Stops an instance gracefully, and starts one with an empty disk in its place.
+fn replace(fleet: &mut Fleet, index: usize) -> Result {
+    fleet.stop(index)?;
+    fleet.erase(index)?;
+    restart(fleet, index)
+}
+
+/// Stops the writers of these instances, and returns how long each of their calls has taken.
+fn stop_writers(fleet: &mut Fleet, indexes: &[usize]) -> Result<Vec<Duration>> {
+    let mut times = Vec::new();
+    for &index in indexes {
+        for micros in fleet.call(index, "finish")?.split_whitespace() {
+            times.push(Duration::from_micros(micros.parse()?));
+        }
+    }
+    Ok(times)
 }
 
 /// Runs a store with distant non-voters beside one without, so that both share the processor and the disk.
-fn non_voters(directory: &Path, port: u16, replacements: usize) -> Result {
-    let places = [Place::Home, Place::Home, Place::Home, Place::Distant, Place::Distant];
-    let mut without = Fleet::start(&directory.join("without"), port, &places[..3])?;
-    let mut with = Fleet::start(&directory.join("with"), port + fleet::PORTS, &places)?;
-    for fleet in [&mut without, &mut with] {
-        (0..3).try_for_each(|index| fleet.ask(index, "write 1 20").map(drop))?;
+fn non_voters(without: Fleet, mut with: Fleet, replacements: usize) -> Result {
+    for index in DISTANT {
+        with.set(index, "DEVTS_VOTE", "never");
+        with.bind_behind_proxy(index)?;
     }
-    for index in (0..places.len()).cycle().take(replacements) {
-        for fleet in [&mut without, &mut with] {
-            if places[index] == Place::Home {
-                fleet.stop_writers(index)?;
-                fleet.replace(index)?;
-                fleet.ask(index, "write 1 20")?;
-            } else if index < fleet.len() {
-                fleet.replace(index)?;
+    let mut stores = [(without, Vec::new()), (with, Vec::new())];
+    stores.iter_mut().try_for_each(|(fleet, _)| start(fleet))?;
+    for (fleet, _) in &mut stores {
+        VOTERS.into_iter().try_for_each(|index| fleet.call(index, "write 1 20").map(drop))?;
+    }
+    for index in VOTERS.into_iter().chain(DISTANT).cycle().take(replacements) {
+        for (fleet, times) in &mut stores {
+            if VOTERS.contains(&index) {
+                times.extend(stop_writers(fleet, &[index])?);
+                replace(fleet, index)?;
+                fleet.call(index, "write 1 20")?;
+            } else if fleet.running().contains(&index) {
+                replace(fleet, index)?;
             }
         }
         sleep(PAUSE);
-        if with.votes(3)? || with.votes(4)? {
-            return Err(Error::msg("a non-voter has a vote"));
+        let [_, (with, _)] = &mut stores;
+        for index in DISTANT {
+            require(with.call(index, "votes")? == "false", "a non-voter has a vote")?;
         }
     }
-    let [without, with] =
-        [without.finish_writing()?, with.finish_writing()?].map(|times| times[times.len() / 2]);
+    for (fleet, times) in &mut stores {
+        times.extend(stop_writers(fleet, &VOTERS)?);
+        times.sort_unstable();
+    }
+    let [without, with] = stores.map(|(_, times)| times[times.len() / 2]);
     let ratio = with.div_duration_f64(without);
     say(format_args!(
         "non-voters: the median commit takes {with:.2?} with them and {without:.2?} without: {ratio:.2} times"
@@ -81,35 +116,39 @@ fn non_voters(directory: &Path, port: u16, replacements: usize) -> Result {
 }
 
 /// Freezes each zone in turn while it has the leader. To its peers, that looks like a power failure.
-fn zones(directory: &Path, port: u16, replacements: usize) -> Result {
-    let places = ["a", "a", "b", "b", "c", "c"].map(Place::Zone);
-    let mut fleet = Fleet::start(&directory.join("zones"), port, &places)?;
-    (0..places.len()).cycle().take(replacements).try_for_each(|index| fleet.replace(index))?;
+fn zones(mut fleet: Fleet, replacements: usize) -> Result {
+    let places = ["a", "a", "b", "b", "c", "c"];
+    places.iter().enumerate().for_each(|(index, zone)| fleet.set(index, "DEVTS_ZONE", zone));
+    start(&mut fleet)?;
+    (0..places.len()).cycle().take(replacements).try_for_each(|index| replace(&mut fleet, index))?;
     let mut outages = Vec::new();
     for zone in [[0, 1], [2, 3], [4, 5]] {
         sleep(PAUSE);
-        fleet.ask(zone[0], "lead").or_else(|_| fleet.ask(zone[1], "lead"))?;
-        fleet.freeze(&zone)?;
+        fleet.call(zone[0], "lead").or_else(|_| fleet.call(zone[1], "lead"))?;
+        // One command sends both signals, so that neither instance outlives the other.
+        let ids = zone.map(|index| fleet[index].id().to_string());
+        let status = devts_harness::run(Command::new("kill").arg("-STOP").args(ids))?.status;
+        require(status.success(), "cannot freeze the instances")?;
         let started = Instant::now();
-        fleet.ask((zone[1] + 1) % places.len(), "apply")?;
+        fleet.call((zone[1] + 1) % places.len(), "apply")?;
         outages.push(started.elapsed());
-        zone.into_iter().try_for_each(|index| fleet.restart(index))?;
+        zone.into_iter().try_for_each(|index| restart(&mut fleet, index))?;
     }
     say(format_args!("zones: after the loss of each, writes resume in {outages:.1?}"));
     Ok(())
 }
 
 fn moves(fleet: &mut Fleet) -> Result {
-    fleet.ask(0, "lead")?;
+    fleet.call(0, "lead")?;
     for (index, writers) in [22, 21, 21].into_iter().enumerate() {
-        fleet.ask(index, &format!("write {writers} 0"))?;
+        fleet.call(index, &format!("write {writers} 0"))?;
     }
     for round in 1..=ROUNDS {
         sleep(PAUSE / 2);
-        fleet.ask(round % 3, "lead")?;
+        fleet.call(round % 3, "lead")?;
     }
-    let times = fleet.finish_writing()?;
-    let slowest = times[times.len() - 1];
+    let times = stop_writers(fleet, &VOTERS)?;
+    let slowest = times.iter().max().ok_or_else(|| Error::msg("no call has completed"))?;
     say(format_args!("moves: none of {} calls has failed, and the slowest took {slowest:.0?}", times.len()));
     Ok(())
 }
@@ -118,12 +157,12 @@ fn kills(fleet: &mut Fleet) -> Result {
     let mut longest_spread = Duration::ZERO;
     let mut longest_wait = Duration::ZERO;
     for leader in (0..3).cycle().take(ROUNDS) {
-        fleet.ask(leader, "lead")?;
+        fleet.call(leader, "lead")?;
         let killed_at = instance::wall_clock();
         fleet.kill(leader);
         sleep(3 * PAUSE);
         let mut named_at = |offset: usize| -> Result<Duration> {
-            Ok(Duration::from_micros(fleet.ask((leader + offset) % 3, "named")?.parse()?))
+            Ok(Duration::from_micros(fleet.call((leader + offset) % 3, "named")?.parse()?))
         };
         let times = [named_at(1)?, named_at(2)?];
         let wait = times.map(|at| at.checked_sub(killed_at));
@@ -132,7 +171,7 @@ fn kills(fleet: &mut Fleet) -> Result {
         };
         longest_spread = longest_spread.max(first.abs_diff(second));
         longest_wait = longest_wait.max(first.max(second));
-        fleet.restart(leader)?;
+        restart(fleet, leader)?;
     }
     say(format_args!(
         "kills: all feeds name the new leader within {longest_spread:.1?} of the first, and {longest_wait:.0?} of the kill"

@@ -9,7 +9,6 @@ use std::future::pending;
 use std::pin::pin;
 use std::time::Duration;
 
-pub(super) const FLAG: &str = "--member";
 /// Printed once the server runs, or the noise of a caller has lasted long enough to have an effect.
 pub(super) const STARTED: &str = "started";
 /// Part of the line in which a caller reports on its quiet requests.

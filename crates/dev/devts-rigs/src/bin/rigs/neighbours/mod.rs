@@ -14,74 +14,73 @@
 
 mod member;
 
-use crate::{Rig, TIMEOUT};
+use crate::parent::with_fleet;
+use crate::{Rig, child};
 use devts::{Error, Result};
 use devts_examples::say;
-use devts_harness::{Child, free_port};
+use devts_harness::Fleet;
 use member::Noise;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Termination};
+use std::process::Termination;
 
 pub(crate) const RIG: Rig = Rig { name: "neighbours", arguments: "[OLD_BINARY]", main: || main().report() };
+
+const SERVER: usize = 0;
+const CALLER: usize = 1;
+/// Another process, which causes the excess.
+const CULPRIT: usize = 2;
 
 fn main() -> Result {
     let arguments: Vec<String> = std::env::args().skip(2).collect();
     let current = std::env::current_exe()?;
     match &arguments[..] {
         [] => check_this_version(&current),
-        [flag, rest @ ..] if flag == member::FLAG => member::main(rest),
+        [flag, rest @ ..] if flag == child::FLAG => member::main(rest),
         [old, ..] => check_mixed_versions(&current, &PathBuf::from(old)),
     }
 }
 
 fn check_this_version(binary: &Path) -> Result {
     for (what, noise) in [("an import", Noise::Import), ("twice the capacity", Noise::Flood)] {
-        let server = Server::start(binary)?;
-        let culprit = server.start_caller(binary, noise, 0)?;
-        culprit.stdout().wait_for_line(member::STARTED)?;
-        server.check(&format!("beside {what}"), server.start_caller(binary, Noise::None, 100)?)?;
+        with_server(binary, |fleet| {
+            start_caller(fleet, CULPRIT, binary, noise, 0)?;
+            fleet[CULPRIT].stdout().wait_for_line(member::STARTED)?;
+            start_caller(fleet, CALLER, binary, Noise::None, 100)?;
+            check(fleet, &format!("beside {what}"))
+        })?;
     }
-    let server = Server::start(binary)?;
-    server.check("beside its own dropped requests", server.start_caller(binary, Noise::Drops, 50)?)
+    with_server(binary, |fleet| {
+        start_caller(fleet, CALLER, binary, Noise::Drops, 50)?;
+        check(fleet, "beside its own dropped requests")
+    })
 }
 
 fn check_mixed_versions(current: &Path, old: &Path) -> Result {
     for (what, server, caller) in [("server", old, current), ("caller", current, old)] {
-        let server = Server::start(server)?;
-        let caller = server.start_caller(caller, Noise::Drops, 25)?;
-        server.check(&format!("beside dropped requests, with an old {what}"), caller)?;
+        with_server(server, |fleet| {
+            start_caller(fleet, CALLER, caller, Noise::Drops, 25)?;
+            check(fleet, &format!("beside dropped requests, with an old {what}"))
+        })?;
     }
     Ok(())
 }
 
-/// The process that serves the requests. It is killed on drop.
-struct Server {
-    address: String,
-    _process: Child,
+fn with_server(binary: &Path, script: impl FnOnce(&mut Fleet) -> Result) -> Result {
+    with_fleet(RIG.name, 3, |mut fleet| {
+        fleet.start(SERVER, binary, &[RIG.name, child::FLAG, &fleet.address(SERVER).to_string()])?;
+        fleet[SERVER].stdout().wait_for_line(member::STARTED)?;
+        script(&mut fleet)
+    })
 }
 
-impl Server {
-    fn start(binary: &Path) -> Result<Server> {
-        let address = format!("127.0.0.1:{}", free_port()?);
-        let process = start("server", binary, &[&address])?;
-        process.stdout().wait_for_line(member::STARTED)?;
-        Ok(Server { address, _process: process })
-    }
-
-    /// Starts a process that makes the noise, and sends `quiet` ordinary requests.
-    fn start_caller(&self, binary: &Path, noise: Noise, quiet: usize) -> Result<Child> {
-        start("caller", binary, &[&self.address, noise.name(), &quiet.to_string()])
-    }
-
-    fn check(&self, what: &str, mut caller: Child) -> Result {
-        let verdict = caller.stdout().wait_for_line(member::VERDICT)?;
-        say(format_args!("{what}: {verdict}"));
-        caller.wait_for_success().map_err(|error| Error::msg(format!("{what}, at {}: {error}", self.address)))
-    }
+/// Starts a process that makes the noise, and sends `quiet` ordinary requests.
+fn start_caller(fleet: &mut Fleet, index: usize, binary: &Path, noise: Noise, quiet: usize) -> Result {
+    let server = fleet.address(SERVER).to_string();
+    Ok(fleet.start(index, binary, &[RIG.name, child::FLAG, &server, noise.name(), &quiet.to_string()])?)
 }
 
-fn start(name: &str, binary: &Path, arguments: &[&str]) -> Result<Child> {
-    let mut command = Command::new(binary);
-    command.args([RIG.name, member::FLAG]).args(arguments);
-    Ok(Child::start(name, &mut command)?.with_timeout(TIMEOUT))
+fn check(fleet: &mut Fleet, what: &str) -> Result {
+    let verdict = fleet[CALLER].stdout().wait_for_line(member::VERDICT)?;
+    say(format_args!("{what}: {verdict}"));
+    fleet[CALLER].wait_for_success().map_err(|error| Error::msg(format!("{what}: {error}")))
 }

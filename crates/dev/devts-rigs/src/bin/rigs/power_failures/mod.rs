@@ -8,15 +8,15 @@
 //! cargo build --release -p devts-rigs && sudo target/release/rigs power-failures 3
 //! ```
 
-mod fleet;
+mod hosts;
 mod nodes;
 mod program;
 mod volume;
 
-use crate::{RIG_VARIABLE, Rig};
+use crate::{Rig, child};
 use devts::Result;
 use devts_examples::{argument, say};
-use fleet::{EVERYONE, Fleet};
+use hosts::{EVERYONE, Hosts};
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
@@ -66,7 +66,7 @@ enum Moment {
 }
 
 fn main() -> ExitCode {
-    if std::env::var_os(RIG_VARIABLE).is_some() {
+    if std::env::args().nth(2).as_deref() == Some(child::FLAG) {
         program::main()
     } else if std::env::var_os(ISOLATED).is_some() {
         devts_examples::run(async |_| {
@@ -93,14 +93,14 @@ fn run(file_system: &str, rounds: u32) -> Result {
     let mut moments = vec![Moment::Writing, Moment::Restart];
     moments.extend(Kind::ALL.map(Moment::Checkpoint));
     moments.extend([Kind::Machine, Kind::DiskMachine].map(Moment::Snapshot));
-    let mut fleet = Fleet::create(file_system)?;
-    fleet.start(&EVERYONE)?;
+    let mut hosts = Hosts::create(file_system)?;
+    hosts.start(&EVERYONE)?;
     for round in 1..=rounds {
         for moment in &moments {
-            fleet.wait_for_writes(10)?;
-            cut_power_at(*moment, &mut fleet)?;
-            fleet.start(&EVERYONE)?;
-            let writes = fleet.check()?;
+            hosts.wait_for_writes(10)?;
+            cut_power_at(*moment, &mut hosts)?;
+            hosts.start(&EVERYONE)?;
+            let writes = hosts.check()?;
             say(format_args!(
                 "{file_system}, round {round}, {moment:?}: {writes} writes acknowledged, 0 lost"
             ));
@@ -109,35 +109,35 @@ fn run(file_system: &str, rounds: u32) -> Result {
     Ok(())
 }
 
-fn cut_power_at(moment: Moment, fleet: &mut Fleet) -> Result {
+fn cut_power_at(moment: Moment, hosts: &mut Hosts) -> Result {
     let random_time = |limit: u64| Duration::from_millis(random() % limit);
     match moment {
         Moment::Writing => sleep(random_time(500)),
         Moment::Restart => {
             // The nodes start one after another, so each limit reaches further into the start.
             for limit in [30, 100, 300, 1000] {
-                fleet.cut_power(&EVERYONE)?;
-                fleet.start(&EVERYONE)?;
+                hosts.cut_power(&EVERYONE)?;
+                hosts.start(&EVERYONE)?;
                 sleep(random_time(limit));
             }
         }
-        Moment::Checkpoint(kind) => fleet.wait_for_checkpoint(&EVERYONE, kind)?,
+        Moment::Checkpoint(kind) => hosts.wait_for_checkpoint(&EVERYONE, kind)?,
         Moment::Snapshot(kind) => {
             let straggler = EVERYONE[random() as usize % EVERYONE.len()];
-            fleet.cut_power(&[straggler])?;
-            fleet.wait_for_writes(FAR_BEHIND)?;
-            fleet.start(&[straggler])?;
+            hosts.cut_power(&[straggler])?;
+            hosts.wait_for_writes(FAR_BEHIND)?;
+            hosts.start(&[straggler])?;
             match kind {
-                Kind::DiskMachine => fleet.wait_for_install(straggler)?,
+                Kind::DiskMachine => hosts.wait_for_install(straggler)?,
                 _ => {
-                    fleet.wait_for_transfer()?;
+                    hosts.wait_for_transfer()?;
                     // A machine in memory stores a snapshot as a checkpoint.
-                    fleet.wait_for_checkpoint(&[straggler], kind)?;
+                    hosts.wait_for_checkpoint(&[straggler], kind)?;
                 }
             }
         }
     }
-    fleet.cut_power(&EVERYONE)
+    hosts.cut_power(&EVERYONE)
 }
 
 /// Returns a random number, using `RandomState` to avoid a dependency.

@@ -23,13 +23,13 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) fn main() -> ExitCode {
     devts_examples::run(async |runtime| {
-        let first: u64 = argument(1, "FIRST")?;
+        let first: u64 = argument(3, "FIRST")?;
         let process = Process::from_env()?.with_runtime(runtime);
         let program = Program::start(&process).await?;
         let writers = join_all(Kind::ALL.map(|kind| program.keep_writing(kind, first)));
         let work = pin!(join(writers, program.keep_reporting()));
         // Stdin closes when the rig ends, however that happens.
-        let input = crate::input::lines();
+        let input = crate::child::lines();
         process.run_until(async { _ = select(work, pin!(input.recv())).await }).await
     })
 }

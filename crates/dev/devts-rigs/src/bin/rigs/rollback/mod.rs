@@ -8,64 +8,110 @@
 //! `.ci/upgrade` builds the old binary from this same source, which may therefore use only the API of the
 //! release.
 
-mod deployment;
 mod nodes;
 mod notes;
 mod program;
 mod rolling;
 
-use crate::Rig;
-use deployment::Deployment;
+use crate::parent::{call_everywhere, devts_command, require, retry, secure, with_fleet};
+use crate::{Rig, child};
 use devts::{Error, Result};
+use devts_examples::say;
+use devts_harness::{Child, Fleet};
 use std::process::Termination;
 
 pub(crate) const RIG: Rig =
     Rig { name: "rollback", arguments: "OLD_BINARY OLD_DEVTS NEW_DEVTS", main: || main().report() };
 
+const INSTANCES: usize = 3;
+
+/// The programs of one version.
+#[derive(Clone, Copy)]
+struct Version<'a> {
+    rigs: &'a str,
+    devts: &'a str,
+}
+
 fn main() -> Result {
-    let arguments: Vec<String> = std::env::args().collect();
-    let [new, old, old_devts, new_devts] = match &arguments[..] {
-        [_, _, flag] if flag == "--instance" => return program::run(),
-        [new, _, old, old_devts, new_devts] => [new, old, old_devts, new_devts],
-        _ => return Err(Error::msg(format!("usage: rigs {} {}", RIG.name, RIG.arguments))),
-    };
-    let mut deployment = Deployment::new()?;
-    write_and_crash(&mut deployment, new, new_devts)?;
-
-    deployment.start(old)?;
-    deployment.check(&["check early", "check late"])?;
-    deployment.call(0, "write old")?;
-    deployment.devts(old_devts, &["backup", "old-by-old"])?;
-    deployment.devts(new_devts, &["backup", "old-by-new"])?;
-    deployment.kill();
-
-    deployment.start(new)?;
-    deployment.check(&["check early", "check late", "check old"])?;
-
-    for (binary, devts, file) in [(new, new_devts, "old-by-old"), (old, old_devts, "new-by-new")] {
-        deployment.lose_disks()?;
-        deployment.start(binary)?;
-        deployment.devts(devts, &["restore", file, "--replace"])?;
-        deployment.check(&["check early", "check late"])?;
+    match &Vec::from_iter(std::env::args())[..] {
+        [_, _, flag] if flag == child::FLAG => program::run(),
+        [new, _, old, old_devts, new_devts] => with_fleet(RIG.name, INSTANCES, |fleet| {
+            let old = Version { rigs: old, devts: old_devts };
+            go_back(&mut secure(fleet)?, old, Version { rigs: new, devts: new_devts })
+        }),
+        _ => Err(Error::msg(format!("usage: rigs {} {}", RIG.name, RIG.arguments))),
     }
-    rolling::upgrade_and_roll_back(&mut deployment, old, new)?;
-    deployment.remove()
+}
+
+fn go_back(fleet: &mut Fleet, old: Version, new: Version) -> Result {
+    (0..INSTANCES).for_each(|index| fleet.set(index, "DEVTS_ZONE", format!("zone-{index}")));
+    write_and_crash(fleet, new)?;
+
+    start(fleet, old)?;
+    check(fleet, &["early", "late"])?;
+    fleet.call(0, "write old")?;
+    devts(fleet, old, &["backup", "old-by-old"])?;
+    devts(fleet, new, &["backup", "old-by-new"])?;
+    (0..INSTANCES).for_each(|index| fleet.kill(index));
+
+    start(fleet, new)?;
+    check(fleet, &["early", "late", "old"])?;
+
+    for (version, file) in [(new, "old-by-old"), (old, "new-by-new")] {
+        (0..INSTANCES).for_each(|index| fleet.kill(index));
+        (0..INSTANCES).try_for_each(|index| fleet.erase(index))?;
+        start(fleet, version)?;
+        devts(fleet, version, &["restore", file, "--replace"])?;
+        check(fleet, &["early", "late"])?;
+    }
+    rolling::upgrade_and_roll_back(fleet, old, new)?;
+    check(fleet, &["early", "late"])
 }
 
 /// Leaves the batch `early` in checkpoints and compacted states, and the batch `late` in the logs after them.
-fn write_and_crash(deployment: &mut Deployment, new: &str, new_devts: &str) -> Result {
-    deployment.start(new)?;
-    deployment.call(0, "write early")?;
+fn write_and_crash(fleet: &mut Fleet, new: Version) -> Result {
+    start(fleet, new)?;
+    fleet.call(0, "write early")?;
     // A restore leaves its generation in the files of the node.
-    deployment.devts(new_devts, &["backup", "node", "--via", "batches"])?;
-    deployment.devts(new_devts, &["restore", "node", "--replace"])?;
+    devts(fleet, new, &["backup", "node", "--via", "batches"])?;
+    devts(fleet, new, &["restore", "node", "--replace"])?;
     // The stopped instance takes checkpoints of its maps, and the others retain their Raft logs for it.
-    deployment.stop_last()?;
-    deployment.call(0, "pad")?;
-    deployment.start(new)?;
-    deployment.call(1, "write late")?;
-    deployment.await_checkpoints(&["queues", "streams", "alarms", "notes", "batches"])?;
-    deployment.devts(new_devts, &["backup", "new-by-new"])?;
-    deployment.kill();
+    fleet.stop(INSTANCES - 1)?;
+    fleet.call(0, "pad")?;
+    start(fleet, new)?;
+    fleet.call(1, "write late")?;
+    for node in ["queues", "streams", "alarms", "notes", "batches"] {
+        retry(|| {
+            let mut files = std::fs::read_dir(fleet.data(0).join(node))?.flatten();
+            let is_found = files.any(|file| file.file_name().to_string_lossy().starts_with("state-"));
+            require(is_found, format!("`{node}` has no checkpoint"))
+        })?;
+    }
+    devts(fleet, new, &["backup", "new-by-new"])?;
+    (0..INSTANCES).for_each(|index| fleet.kill(index));
     Ok(())
+}
+
+/// Starts the instances that are not running, and waits until all are ready.
+fn start(fleet: &mut Fleet, version: Version) -> Result {
+    let running = fleet.running();
+    for index in (0..INSTANCES).filter(|index| !running.contains(index)) {
+        say(format_args!("starting {} as instance {index}", version.rigs));
+        fleet.start(index, version.rigs, &[RIG.name, child::FLAG])?;
+    }
+    call_everywhere(fleet, "ready")
+}
+
+/// Waits until every instance has all data of these batches.
+fn check(fleet: &mut Fleet, batches: &[&str]) -> Result {
+    batches.iter().try_for_each(|batch| call_everywhere(fleet, &format!("check {batch}")))?;
+    Ok(fleet.check_reports(&["wrote"])?)
+}
+
+/// Runs a subcommand of `devts` against the first instance.
+fn devts(fleet: &Fleet, version: Version, arguments: &[&str]) -> Result {
+    say(format_args!("{} {}", version.devts, arguments.join(" ")));
+    let mut command =
+        devts_command(fleet, version.devts.as_ref(), arguments[0], &fleet.address(0).to_string())?;
+    Ok(Child::adopt(version.devts, command.args(&arguments[1..]).spawn()?).wait_for_success()?)
 }

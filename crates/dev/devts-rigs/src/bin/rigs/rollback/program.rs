@@ -1,12 +1,10 @@
-//! One instance. It executes each line on stdin until that closes, and prints these lines:
-//!
-//! | line | meaning |
-//! |---|---|
-//! | `ok RESPONSE`, `error TEXT` | the result of a command |
-//! | `wrote NOTE` | the disk machine has acknowledged this note |
+//! One instance. It executes commands until stdin closes, and prints `wrote NOTE` for each note that the disk
+//! machine has acknowledged.
 
 use super::nodes::{Add, Alarms, Batches, HOUR, Order};
 use super::notes::Notes;
+use crate::child;
+use crate::parent::require;
 use devts::{Error, NodeHandle, Process, Result};
 use devts_examples::say;
 use devts_nodes::queue::Retry;
@@ -19,9 +17,7 @@ use std::time::Duration;
 use tower_sessions::Session;
 
 pub(crate) fn run() -> Result {
-    env_logger::init_from_env(env_logger::Env::default().default_filter_or("info,tracing::span=off"));
-    devts::block_on(async {
-        let process = Process::from_env()?;
+    child::run(async |process| {
         let services = Services::start(&process).await?;
         let engine = Notes::open(process.disk("engine")?)?;
         let program = Program {
@@ -34,7 +30,7 @@ pub(crate) fn run() -> Result {
             process: process.clone(),
             services,
         };
-        process.run_until(program.execute_commands()).await
+        process.run_until(child::serve(async |command| program.execute(command).await)).await
     })
 }
 
@@ -50,18 +46,8 @@ struct Program {
 }
 
 impl Program {
-    async fn execute_commands(&self) {
-        let commands = crate::input::lines();
-        while let Ok(command) = commands.recv().await {
-            match self.execute(&command).await {
-                Ok(response) => say(format_args!("ok {response}")),
-                Err(error) => say(format!("error {error:?}").replace('\n', " ")),
-            }
-        }
-    }
-
-    async fn execute(&self, command: &str) -> Result<String> {
-        match command.split_whitespace().collect::<Vec<_>>()[..] {
+    async fn execute(&self, command: &[&str]) -> Result<String> {
+        match *command {
             ["ready"] => self.process.ready()?,
             ["pad"] => self.pad().await?,
             ["write", batch] => {
@@ -231,9 +217,5 @@ impl Program {
 }
 
 fn expect<T: Debug + PartialEq>(subject: &str, found: T, expected: T) -> Result {
-    if found == expected {
-        Ok(())
-    } else {
-        Err(Error::msg(format!("{subject}: {found:?} instead of {expected:?}")))
-    }
+    require(found == expected, format!("{subject}: {found:?} instead of {expected:?}"))
 }

@@ -1,8 +1,10 @@
 //! A rolling upgrade and its rollback, while all instances write to the disk machine.
 
-use super::deployment::{Deployment, Disk, INSTANCES, until_ok};
-use devts::{Error, Result};
+use super::{INSTANCES, Version, start};
+use crate::parent::{call_everywhere, call_until_ok, require, require_writes, retry};
+use devts::Result;
 use devts_examples::say;
+use devts_harness::Fleet;
 use std::collections::BTreeSet;
 
 /// How many more notes each instance must write after every step.
@@ -11,54 +13,55 @@ const PROGRESS: usize = 5;
 /// Takes instances of the old binary to the new one, and back.
 ///
 /// The first instance of each version starts with an empty disk, so its snapshots come from the other version.
-pub(crate) fn upgrade_and_roll_back(deployment: &mut Deployment, old: &str, new: &str) -> Result {
-    deployment.check(&["keep-writing"])?;
+pub(super) fn upgrade_and_roll_back(fleet: &mut Fleet, old: Version, new: Version) -> Result {
+    call_everywhere(fleet, "keep-writing")?;
     let mut texts = (0_u32..).map(|number| format!("mixed-{number}"));
-    for binary in [new, old] {
-        for (index, disk) in [Disk::Emptied, Disk::Kept, Disk::Kept].into_iter().enumerate() {
-            deployment.replace(index, binary, disk)?;
-            deployment.call(index, "keep-writing")?;
-            await_progress(deployment)?;
-            compare_notes(deployment)?;
-            if index + 1 < INSTANCES {
-                read_after_writes(deployment, &mut texts)?;
+    for version in [new, old] {
+        for index in 0..INSTANCES {
+            fleet.stop(index)?;
+            if index == 0 {
+                fleet.erase(index)?;
             }
-            if disk == Disk::Emptied {
-                deployment.call(index, "check-snapshot")?;
+            start(fleet, version)?;
+            fleet.call(index, "keep-writing")?;
+            await_progress(fleet)?;
+            compare_notes(fleet)?;
+            if index + 1 < INSTANCES {
+                read_after_writes(fleet, &mut texts)?;
+            }
+            if index == 0 {
+                fleet.call(index, "check-snapshot")?;
             }
         }
     }
-    deployment.check(&["check early", "check late"])
+    Ok(())
 }
 
 /// Waits until every instance has acknowledged new notes.
-fn await_progress(deployment: &mut Deployment) -> Result {
+fn await_progress(fleet: &mut Fleet) -> Result {
     // Any command collects the notes that its instance has reported so far.
-    deployment.check(&["ready"])?;
+    call_everywhere(fleet, "ready")?;
     for index in 0..INSTANCES {
-        let goal = deployment.acknowledged.len() + PROGRESS;
-        until_ok(|| {
-            deployment.call(index, "ready")?;
-            require(deployment.acknowledged.len() >= goal, &format!("instance {index} cannot write notes"))
+        let goal = fleet.reports("wrote").len() + PROGRESS;
+        retry(|| {
+            fleet.call(index, "ready")?;
+            require(fleet.reports("wrote").len() >= goal, format!("instance {index} cannot write notes"))
         })?;
     }
     Ok(())
 }
 
 /// Checks that every instance has all acknowledged notes, once each and in the same order.
-fn compare_notes(deployment: &mut Deployment) -> Result {
+fn compare_notes(fleet: &mut Fleet) -> Result {
     let mut previous = String::new();
     for index in 0..INSTANCES {
         // Reads are linearizable, so each one has all that was acknowledged or read before it.
-        let expected = deployment.acknowledged.clone();
-        let notes = until_ok(|| deployment.call(index, "notes"))?;
-        require(notes.starts_with(&previous), &format!("the notes of instance {index} differ"))?;
-        let stored: BTreeSet<String> = notes.split(' ').map(Into::into).collect();
-        if let Some(note) = expected.difference(&stored).next() {
-            return Err(Error::msg(format!("instance {index} is missing the acknowledged note {note}")));
-        }
-        let texts: BTreeSet<_> = stored.iter().map(|note| note.split('@').next()).collect();
-        require(texts.len() == notes.split(' ').count(), &format!("instance {index} has a note twice"))?;
+        let expected = fleet.reports("wrote").clone();
+        let notes = call_until_ok(fleet, index, "notes")?;
+        require(notes.starts_with(&previous), format!("the notes of instance {index} differ"))?;
+        require_writes(index, &notes, &expected)?;
+        let texts: BTreeSet<_> = notes.split(' ').map(|note| note.split('@').next()).collect();
+        require(texts.len() == notes.split(' ').count(), format!("instance {index} has a note twice"))?;
         previous = notes;
     }
     say(format_args!("all instances have the same {} notes", previous.split(' ').count()));
@@ -67,18 +70,14 @@ fn compare_notes(deployment: &mut Deployment) -> Result {
 
 /// Checks that a read sees the write that has just completed, with each instance of a mixed cluster as the
 /// leader, the writer and the reader. A read gets no second attempt.
-fn read_after_writes(deployment: &mut Deployment, texts: &mut impl Iterator<Item = String>) -> Result {
+fn read_after_writes(fleet: &mut Fleet, texts: &mut impl Iterator<Item = String>) -> Result {
     for leader in 0..INSTANCES {
-        until_ok(|| deployment.call(leader, "lead"))?;
+        call_until_ok(fleet, leader, "lead")?;
         for (pair, text) in (0..INSTANCES * INSTANCES).zip(&mut *texts) {
-            deployment.call(pair / INSTANCES, &format!("add {text}"))?;
-            deployment.call(pair % INSTANCES, &format!("find {text}"))?;
+            fleet.call(pair / INSTANCES, &format!("add {text}"))?;
+            fleet.call(pair % INSTANCES, &format!("find {text}"))?;
         }
     }
     say("reads are linearizable under each leader");
     Ok(())
-}
-
-fn require(holds: bool, problem: &str) -> Result {
-    if holds { Ok(()) } else { Err(Error::msg(problem.to_owned())) }
 }

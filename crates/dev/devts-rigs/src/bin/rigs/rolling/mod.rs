@@ -14,21 +14,15 @@
 //! ```
 
 mod instance;
-mod three_ports;
 
-use crate::{Rig, TIMEOUT};
-use devts::security::Keyring;
-use devts::{Error, Process, Result};
+use crate::Rig;
+use crate::parent::{require, require_writes, retry, secure, with_fleet};
+use devts::{Error, Result};
 use devts_examples::say;
-use devts_harness::free_ports;
-use devts_nodes::Kv;
-use devts_nodes::store::Store;
-use instance::Instance;
+use devts_harness::{Fleet, free_ports};
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::path::PathBuf;
-use std::process::{Command, Termination};
-use std::time::{Duration, Instant};
+use std::path::{Path, PathBuf};
+use std::process::Termination;
 
 pub(crate) const RIG: Rig = Rig { name: "rolling", arguments: "[OLD_BINARY]", main: || main().report() };
 
@@ -44,120 +38,63 @@ enum Version {
 }
 
 fn main() -> Result {
-    let argument = std::env::args().nth(2);
-    match argument.as_deref() {
-        Some("--three-ports") => three_ports::main(),
-        Some("--one-port") => one_port(),
-        _ => upgrade_and_roll_back(argument.map(PathBuf::from)),
+    let current = std::env::current_exe()?;
+    match std::env::args().nth(2).as_deref() {
+        Some("--three-ports") => instance::three_ports(),
+        Some("--one-port") => instance::one_port(),
+        old => with_fleet(RIG.name, INSTANCES, |fleet| {
+            upgrade_and_roll_back(&mut secure(fleet)?, &old.map_or(current.clone(), PathBuf::from), &current)
+        }),
     }
 }
 
-fn one_port() -> Result {
-    three_ports::init_logging();
-    devts::block_on(async {
-        let process = Process::from_env()?;
-        let store = process.join(Store::open(process.path("store")?)?).await?;
-        let kv = process.join(Kv::default()).data(process.path("kv")?).await?;
-        process.join(three_ports::Chat).await?;
-        process.run_until(three_ports::work(store, kv)).await
-    })
-}
-
-fn upgrade_and_roll_back(old_binary: Option<PathBuf>) -> Result {
-    let directory = std::env::temp_dir().join(format!("devts-rolling-{}", std::process::id()));
-    std::fs::create_dir(&directory)?;
-    say(format_args!("the data and logs are in {}", directory.display()));
-    let first_port = free_ports(INSTANCES * NODES_PER_INSTANCE)?;
-    let deployment = Deployment { directory, old_binary, first_port, keys: Keyring::generate()? };
-    let mut acknowledged = BTreeSet::new();
+fn upgrade_and_roll_back(fleet: &mut Fleet, old: &Path, current: &Path) -> Result {
+    let start = |fleet: &mut Fleet, index, version| match version {
+        Version::ThreePorts => fleet.start(index, old, &[RIG.name, "--three-ports"]),
+        Version::OnePort => fleet.start(index, current, &[RIG.name, "--one-port"]),
+    };
+    for index in 0..INSTANCES {
+        fleet.set(index, instance::SECOND_PORT, free_ports(NODES_PER_INSTANCE - 1)?.to_string());
+        start(fleet, index, Version::ThreePorts)?;
+    }
     let mut versions = [Version::ThreePorts; INSTANCES];
-    let instances = (0..INSTANCES).map(|index| deployment.start(index, Version::ThreePorts, 0));
-    let mut instances = instances.collect::<Result<Vec<_>>>()?;
-    settle(&mut instances, &versions, &mut acknowledged)?;
+    settle(fleet, &versions)?;
 
-    for (generation, version) in [(1, Version::OnePort), (2, Version::ThreePorts)] {
+    for version in [Version::OnePort, Version::ThreePorts] {
         for index in 0..INSTANCES {
-            instances[index].stop(&mut acknowledged)?;
-            instances[index] = deployment.start(index, version, generation)?;
+            fleet.stop(index)?;
+            start(fleet, index, version)?;
             versions[index] = version;
-            settle(&mut instances, &versions, &mut acknowledged)?;
+            settle(fleet, &versions)?;
         }
     }
-    drop(instances);
-    Ok(std::fs::remove_dir_all(&deployment.directory)?)
+    Ok(())
 }
 
 /// Waits until every instance sees all nodes, has all writes that were acknowledged before this call, and has
 /// completed new writes to both maps.
-fn settle(instances: &mut [Instance], versions: &[Version], acknowledged: &mut BTreeSet<String>) -> Result {
-    for instance in &mut *instances {
-        instance.report(acknowledged)?; // collects the writes up to now
+fn settle(fleet: &mut Fleet, versions: &[Version]) -> Result {
+    for index in 0..INSTANCES {
+        fleet.call(index, "view")?; // collects the writes up to now
     }
-    let expected = acknowledged.clone();
+    let expected = fleet.reports("wrote").clone();
     let ports_of = |version: &Version| if *version == Version::OnePort { 1 } else { NODES_PER_INSTANCE };
     let ports: usize = versions.iter().map(ports_of).sum();
-    let deadline = Instant::now() + TIMEOUT;
-    for instance in instances {
-        while let Some(problem) = find_problem(instance, ports, &expected, acknowledged)? {
-            if Instant::now() > deadline {
-                return Err(Error::msg(format!("with {versions:?}, {} {problem}", instance.name())));
-            }
-            std::thread::sleep(Duration::from_millis(200));
-        }
-    }
+    retry(|| (0..INSTANCES).try_for_each(|index| check(fleet, index, ports, &expected)))
+        .map_err(|error| Error::msg(format!("with {versions:?}, {error}")))?;
     say(format_args!("{versions:?}: {ports} ports, all {} acknowledged writes are present", expected.len()));
+    Ok(fleet.check_reports(&["wrote"])?)
+}
+
+fn check(fleet: &mut Fleet, index: usize, ports: usize, expected: &BTreeSet<String>) -> Result {
+    let view = fleet.call(index, "view")?;
+    let members = INSTANCES * NODES_PER_INSTANCE;
+    require(view == format!("{members} members on {ports} ports"), format!("instance {index} sees {view}"))?;
+    require_writes(index, &fleet.call(index, "keys")?, expected)?;
+    for map in ["store", "kv"] {
+        let prefix = format!("{map}/{}/", fleet[index].name());
+        let writes = fleet.reports("wrote").difference(expected).filter(|key| key.starts_with(&prefix));
+        require(writes.count() >= PROGRESS, format!("instance {index} cannot write to the {map}"))?;
+    }
     Ok(())
-}
-
-/// Returns why the instance has not settled yet, if it has not.
-fn find_problem(
-    instance: &mut Instance,
-    ports: usize,
-    expected: &BTreeSet<String>,
-    acknowledged: &mut BTreeSet<String>,
-) -> Result<Option<String>> {
-    let report = instance.report(acknowledged)?;
-    if report.members != INSTANCES * NODES_PER_INSTANCE || report.ports != ports {
-        return Ok(Some(format!("sees {} members on {} ports", report.members, report.ports)));
-    }
-    if let Some(key) = expected.difference(&report.keys).next() {
-        return Ok(Some(format!("is missing the acknowledged write {key}")));
-    }
-    let is_stalled = |map: &&str| {
-        let prefix = format!("{map}/{}/", instance.name());
-        acknowledged.difference(expected).filter(|key| key.starts_with(&prefix)).count() < PROGRESS
-    };
-    Ok(["store", "kv"].into_iter().find(is_stalled).map(|map| format!("cannot write to the {map}")))
-}
-
-/// The settings that all processes of a run share.
-struct Deployment {
-    directory: PathBuf,
-    old_binary: Option<PathBuf>,
-    /// Each instance has three consecutive ports from here on. A `Process` uses only the first of them.
-    first_port: u16,
-    keys: String,
-}
-
-impl Deployment {
-    fn address(&self, index: usize) -> String {
-        format!("127.0.0.1:{}", usize::from(self.first_port) + index * NODES_PER_INSTANCE)
-    }
-
-    fn start(&self, index: usize, version: Version, generation: u32) -> Result<Instance> {
-        let name = format!("instance-{index}.{generation}");
-        let old_binary = self.old_binary.clone().filter(|_| version == Version::ThreePorts);
-        let mut command = Command::new(old_binary.map_or_else(std::env::current_exe, Ok)?);
-        let seeds: Vec<String> = (0..INSTANCES).map(|index| self.address(index)).collect();
-        command
-            .arg(RIG.name)
-            .arg(if version == Version::OnePort { "--one-port" } else { "--three-ports" })
-            .env("DEVTS_SEEDS", seeds.join(","))
-            .env("DEVTS_EXPECT", INSTANCES.to_string())
-            .env("DEVTS_BIND", self.address(index))
-            .env("DEVTS_KEYS", &self.keys)
-            .env("DEVTS_DATA", self.directory.join(format!("data-{index}")));
-        let log = File::create(self.directory.join(format!("{name}.log")))?;
-        Instance::start(command, name, log)
-    }
 }

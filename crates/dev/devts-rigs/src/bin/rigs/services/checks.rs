@@ -3,21 +3,23 @@
 //! A busy machine can stall an instance until the others declare it failed, and the guarantees are weaker
 //! then. So a check that fails is repeated, with new sessions and keys, until it passes as a whole.
 
-use super::deployment::Deployment;
 use super::program::{INSTANCES, PERMITS};
-use crate::TIMEOUT;
+use crate::parent::{TIMEOUT, devts_command, require, retry};
 use devts::{Error, Result};
+use devts_harness::{Child, Fleet};
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::path::PathBuf;
+use std::time::Instant;
 
-const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Enough keys that every instance almost certainly owns one.
 const LIMITED_KEYS: usize = 24;
 /// The prefix of the keys that the new version writes to its named map.
 pub(crate) const NAMED_PREFIX: &str = "cart/";
 
 pub(crate) struct Checks {
-    pub(crate) deployment: Deployment,
+    pub(crate) fleet: Fleet,
+    /// The `devts` command of the old version, if it was given.
+    old_devts: Option<PathBuf>,
     /// The value that each session of the earlier steps must still have. It is empty after a logout.
     sessions: BTreeMap<String, String>,
     /// The number of keys that the rate limiter has been checked with.
@@ -25,8 +27,8 @@ pub(crate) struct Checks {
 }
 
 impl Checks {
-    pub(crate) fn new(deployment: Deployment) -> Checks {
-        Checks { deployment, sessions: BTreeMap::new(), limited_keys: 0 }
+    pub(crate) fn new(fleet: Fleet, old_devts: Option<PathBuf>) -> Checks {
+        Checks { fleet, old_devts, sessions: BTreeMap::new(), limited_keys: 0 }
     }
 
     pub(crate) fn run_all(&mut self) -> Result {
@@ -44,27 +46,26 @@ impl Checks {
         self.until_ok("`devts watch`", Checks::watch_sees_every_instance)
     }
 
-    /// Repeats a check until it passes. A violation that an instance has reported fails at once.
+    /// Repeats a check until it passes. A violation that an instance has reported, or its exit, fails at once.
     fn until_ok<T>(&mut self, subject: &str, check: impl Fn(&mut Checks) -> Result<T>) -> Result<T> {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
+        let outcome = retry(|| {
             let result = check(self);
-            if let Some(violation) = self.deployment.violations.first() {
-                return Err(Error::msg(violation.clone()));
+            match self.fleet.check_reports(&["accepted", "ran"]).and_then(|()| self.fleet.check_running()) {
+                Ok(()) => result.map(Ok),
+                Err(violation) => Ok(Err(violation)),
             }
-            match result {
-                Ok(value) => return Ok(value),
-                Err(error) if Instant::now() > deadline => {
-                    return Err(Error::msg(format!("the check of {subject} keeps failing: {error}")));
-                }
-                Err(_) => std::thread::sleep(RETRY_DELAY),
-            }
-        }
+        });
+        Ok(outcome
+            .map_err(|error| Error::msg(format!("the check of {subject} keeps failing: {error}")))??)
+    }
+
+    fn name(&self, index: usize) -> String {
+        self.fleet[index].name().to_owned()
     }
 
     fn expect(&mut self, index: usize, command: &str, expected: &str) -> Result {
-        let response = self.deployment.call(index, command)?;
-        let name = self.deployment.name(index);
+        let response = self.fleet.call(index, command)?;
+        let name = self.name(index);
         require(response == expected, format!("`{command}` on {name} returns {response:?}, not {expected:?}"))
     }
 
@@ -80,15 +81,15 @@ impl Checks {
     /// Each instance logs in, changes and logs out a session, and all others see that without a delay.
     fn sessions_are_shared(&mut self) -> Result {
         for first in 0..INSTANCES {
-            let id = self.deployment.call(first, "login new")?;
+            let id = self.fleet.call(first, "login new")?;
             let load = format!("load {id}");
             self.expect_everywhere(&load, "new")?;
             self.expect((first + 1) % INSTANCES, &format!("change {id} changed"), &id)?;
             self.expect_everywhere(&load, "changed")?;
-            self.deployment.call((first + 2) % INSTANCES, &format!("logout {id}"))?;
+            self.fleet.call((first + 2) % INSTANCES, &format!("logout {id}"))?;
             self.expect_everywhere(&load, "")?;
             self.sessions.insert(id, String::new());
-            self.sessions.insert(self.deployment.call(first, "login kept")?, "kept".into());
+            self.sessions.insert(self.fleet.call(first, "login kept")?, "kept".into());
         }
         Ok(())
     }
@@ -108,7 +109,7 @@ impl Checks {
 
     /// Returns the number that an instance has last received from each process.
     fn numbers(&mut self, index: usize, command: &str) -> Result<BTreeMap<String, u64>> {
-        let response = self.deployment.call(index, command)?;
+        let response = self.fleet.call(index, command)?;
         let pairs = response.split_whitespace().filter_map(|pair| pair.split_once('='));
         pairs.map(|(name, number)| Ok((name.to_owned(), number.parse()?))).collect()
     }
@@ -116,13 +117,13 @@ impl Checks {
     /// Waits until every instance has a number from every instance that was sent after this call.
     fn updates_arrive(&mut self, subject: &str, command: &str) -> Result {
         for sender in 0..INSTANCES {
-            let name = self.deployment.name(sender);
+            let name = self.name(sender);
             let before =
                 self.until_ok(subject, |checks| checks.numbers(sender, command))?.get(&name).copied();
             for receiver in 0..INSTANCES {
                 self.until_ok(subject, |checks| {
                     let last = checks.numbers(receiver, command)?.get(&name).copied();
-                    let receiver = checks.deployment.name(receiver);
+                    let receiver = checks.name(receiver);
                     require(last > before, format!("{receiver} has got nothing from {name} since {last:?}"))
                 })?;
             }
@@ -131,7 +132,7 @@ impl Checks {
     }
 
     fn only_running_instances_are_present(&mut self) -> Result {
-        let running: Vec<String> = (0..INSTANCES).map(|index| self.deployment.name(index)).collect();
+        let running: Vec<String> = (0..INSTANCES).map(|index| self.name(index)).collect();
         for (index, name) in running.iter().enumerate() {
             let listed: Vec<String> = self.numbers(index, "present")?.into_keys().collect();
             require(listed == running, format!("{name} lists {listed:?}"))?;
@@ -143,11 +144,11 @@ impl Checks {
     /// accepted by then have run.
     fn accepted_jobs_run(&mut self) -> Result {
         self.until_ok("jobs", Checks::read_output)?;
-        let earlier = self.deployment.accepted_jobs.clone();
+        let earlier = self.fleet.reports("accepted").clone();
         let accepted = self.until_ok("jobs", |checks| {
             checks.read_output()?;
-            let accepted = &checks.deployment.accepted_jobs;
-            for name in (0..INSTANCES).map(|index| checks.deployment.name(index)) {
+            let accepted = checks.fleet.reports("accepted");
+            for name in (0..INSTANCES).map(|index| checks.name(index)) {
                 for prefix in (0..INSTANCES).map(|worker| format!("{name}/jobs-{worker}/")) {
                     let has_pushed = accepted.difference(&earlier).any(|job| job.starts_with(&prefix));
                     require(has_pushed, format!("no new job {prefix}.. was accepted"))?;
@@ -157,7 +158,7 @@ impl Checks {
         })?;
         self.until_ok("jobs", |checks| {
             checks.read_output()?;
-            match accepted.difference(&checks.deployment.finished_jobs).next() {
+            match accepted.difference(checks.fleet.reports("ran")).next() {
                 Some(job) => Err(Error::msg(format!("the accepted job {job} has not run"))),
                 None => Ok(()),
             }
@@ -166,23 +167,22 @@ impl Checks {
 
     /// Collects what the instances have printed about their jobs, which any command does.
     fn read_output(&mut self) -> Result {
-        (0..INSTANCES).try_for_each(|index| self.deployment.call(index, "heard").map(drop))
+        (0..INSTANCES).try_for_each(|index| Ok(self.fleet.call(index, "heard").map(drop)?))
     }
 
     fn watch_sees_every_instance(&mut self) -> Result {
-        let Some(watch) = self.deployment.watch()? else { return Ok(()) };
+        let Some(devts) = &self.old_devts else { return Ok(()) };
+        let seeds = self.fleet.variables(0)["DEVTS_SEEDS"].to_string_lossy();
+        let mut command = devts_command(&self.fleet, devts, "watch", &seeds)?;
+        let watch = Child::start("`devts watch`", command.args(["--events", "kv.write"]))?;
         let deadline = Instant::now() + TIMEOUT;
         for index in 0..INSTANCES {
             // The command prints these events in hex.
-            let key = format!("tick/{}", self.deployment.name(index));
+            let key = format!("tick/{}", self.name(index));
             let hex: String = key.bytes().map(|byte| format!("{byte:02x}")).collect();
             let exited = || Error::msg(format!("it has exited without showing a write of {key}"));
             while !watch.stdout().next_line_before(deadline)?.ok_or_else(exited)?.contains(&hex) {}
         }
         Ok(())
     }
-}
-
-fn require(holds: bool, problem: String) -> Result {
-    if holds { Ok(()) } else { Err(Error::msg(problem)) }
 }

@@ -13,31 +13,40 @@
 //! ```
 
 mod checks;
-mod deployment;
 mod program;
 
 use crate::Rig;
+use crate::parent::{secure, with_fleet};
 use checks::{Checks, NAMED_PREFIX};
-use deployment::{Deployment, Released, Version};
 use devts::{Process, Result};
 use devts_examples::say;
+use devts_harness::Fleet;
 use devts_nodes::Services;
 use program::{INSTANCES, INTERVAL};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Termination;
 
 pub(crate) const RIG: Rig =
     Rig { name: "services", arguments: "[OLD_BINARY [OLD_DEVTS]]", main: || main().report() };
+
+#[derive(Clone, Copy, Debug)]
+enum Version {
+    Old,
+    New,
+}
 
 fn main() -> Result {
     let mut arguments = std::env::args().skip(2);
     match arguments.next().as_deref() {
         Some("--old") => program::run(async |_, _| Ok(())),
         Some("--new") => program::run(write_to_named_map),
-        instance => upgrade_and_roll_back(Released {
-            instance: instance.map(PathBuf::from),
-            devts: arguments.next().map(PathBuf::from),
-        }),
+        old => {
+            let old = old.map_or_else(std::env::current_exe, |old| Ok(old.into()))?;
+            let old_devts = arguments.next().map(PathBuf::from);
+            with_fleet(RIG.name, INSTANCES, |fleet| {
+                upgrade_and_roll_back(Checks::new(secure(fleet)?, old_devts), &old)
+            })
+        }
     }
 }
 
@@ -55,28 +64,30 @@ async fn write_to_named_map(process: &Process, services: &Services) -> Result {
     Ok(())
 }
 
-fn upgrade_and_roll_back(released: Released) -> Result {
-    let directory = std::env::temp_dir().join(format!("devts-services-{}", std::process::id()));
-    std::fs::create_dir(&directory)?;
-    say(format_args!("the data and logs are in {}", directory.display()));
-    let mut checks = Checks::new(Deployment::start(directory.clone(), released)?);
+fn upgrade_and_roll_back(mut checks: Checks, old: &Path) -> Result {
+    let current = std::env::current_exe()?;
+    let start = |fleet: &mut Fleet, index, version| match version {
+        Version::Old => fleet.start(index, old, &[RIG.name, "--old"]),
+        Version::New => fleet.start(index, &current, &[RIG.name, "--new"]),
+    };
+    (0..INSTANCES).try_for_each(|index| start(&mut checks.fleet, index, Version::Old))?;
     let mut versions = [Version::Old; INSTANCES];
     check(&mut checks, &versions)?;
 
     for version in [Version::New, Version::Old, Version::New] {
         for index in 0..INSTANCES {
-            checks.deployment.replace(index, version)?;
+            checks.fleet.stop(index)?;
+            start(&mut checks.fleet, index, version)?;
             versions[index] = version;
             check(&mut checks, &versions)?;
         }
     }
-    drop(checks);
-    Ok(std::fs::remove_dir_all(directory)?)
+    Ok(())
 }
 
 fn check(checks: &mut Checks, versions: &[Version]) -> Result {
     checks.run_all().map_err(|error| devts::Error::msg(format!("with {versions:?}, {error}")))?;
-    let jobs = checks.deployment.finished_jobs.len();
+    let jobs = checks.fleet.reports("ran").len();
     say(format_args!("{versions:?}: sessions, limits, presence and topics are shared, {jobs} jobs have run"));
     Ok(())
 }

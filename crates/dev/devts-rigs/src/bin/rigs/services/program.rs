@@ -1,14 +1,14 @@
 //! One instance of the service.
 //!
 //! It uses every part of `Services` all the time, and executes one command for each line on stdin until that
-//! closes. It prints these lines:
+//! closes. It also prints these lines:
 //!
 //! | line | meaning |
 //! |---|---|
-//! | `ok RESPONSE`, `error TEXT` | the result of a command |
 //! | `accepted JOB`, `ran JOB` | a push has succeeded, or a worker has run a job |
 //! | `violated TEXT` | a guarantee was broken |
 
+use crate::child;
 use devts::{Error, Process, Result};
 use devts_examples::say;
 use devts_nodes::{FeedItem, Services};
@@ -31,15 +31,13 @@ const ROOM: &str = "instances";
 
 /// Runs an instance. `extend` adds the parts that only the new version of the service has.
 pub(crate) fn run(extend: impl AsyncFnOnce(&Process, &Services) -> Result) -> Result {
-    env_logger::init_from_env(env_logger::Env::default().default_filter_or("info,tracing::span=off"));
-    devts::block_on(async {
-        let process = Process::from_env()?;
+    child::run(async |process| {
         let services = Services::start(&process).await?;
         extend(&process, &services).await?;
         // Each instance works on one queue and pushes to all, so that jobs pass between every pair.
-        let queue = services.queue::<String>(format!("jobs-{}", var("SERVICES_INDEX")?));
+        let queue = services.queue::<String>(format!("jobs-{}", var("FLEET_INDEX")?));
         queue.workers(8, async |job| say(format_args!("ran {job}")));
-        let name = var("SERVICES_NAME")?;
+        let name = child::name();
         let service = Service { name, process: process.clone(), services, heard: RefCell::default() };
         process.run_until(service.serve()).await
     })
@@ -63,7 +61,7 @@ impl Service {
             self.repeat(async |number| self.visit(number).await),
             self.repeat(async |_| Ok(self.services.kv().put(format!("tick/{}", self.name), "").await?)),
         );
-        select(pin!(workloads), pin!(self.execute_commands())).await;
+        select(pin!(workloads), pin!(child::serve(async |command| self.execute(command).await))).await;
     }
 
     /// Repeats a step forever. A step may fail, because the machine can be too busy to meet its timeout.
@@ -119,18 +117,8 @@ impl Service {
         }
     }
 
-    async fn execute_commands(&self) {
-        let commands = crate::input::lines();
-        while let Ok(command) = commands.recv().await {
-            match self.execute(&command).await {
-                Ok(response) => say(format_args!("ok {response}")),
-                Err(error) => say(format_args!("error {}", format!("{error:?}").replace('\n', " "))),
-            }
-        }
-    }
-
-    async fn execute(&self, command: &str) -> Result<String> {
-        Ok(match command.split_whitespace().collect::<Vec<_>>()[..] {
+    async fn execute(&self, command: &[&str]) -> Result<String> {
+        Ok(match *command {
             ["ready"] => self.process.ready().map(|()| self.count_ready_hubs())?.to_string(),
             ["login", value] => self.save(None, value).await?,
             ["change", id, value] => self.save(Some(id), value).await?,

@@ -2,11 +2,11 @@
 
 use super::volume::Volume;
 use super::{Kind, RIG};
-use crate::{RIG_VARIABLE, TIMEOUT};
+use crate::child;
+use crate::parent::TIMEOUT;
 use devts::{Error, Result};
-use devts_harness::{Child, Directory, free_ports, wait_within};
+use devts_harness::{Directory, Fleet, Logs, wait_within};
 use std::collections::{BTreeMap, BTreeSet};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 pub(super) const EVERYONE: [usize; 3] = [0, 1, 2];
@@ -17,9 +17,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 type Numbers = BTreeMap<Kind, BTreeSet<u64>>;
 
-pub(super) struct Fleet {
+pub(super) struct Hosts {
+    /// Dropped first, because a volume with open files cannot be unmounted.
+    fleet: Fleet,
     instances: Vec<Instance>,
-    first_port: u16,
     /// The number of processes so far. Each writes numbers from a range of its own.
     starts: u64,
     acknowledged: Numbers,
@@ -30,23 +31,25 @@ pub(super) struct Fleet {
 }
 
 struct Instance {
-    process: Option<Child>,
     volume: Volume,
     /// What the process has last reported as its data.
     stored: Numbers,
     is_installing: bool,
 }
 
-impl Fleet {
-    pub(super) fn create(file_system: &str) -> Result<Fleet> {
-        let directory = Directory::new("power-failures");
+impl Hosts {
+    pub(super) fn create(file_system: &str) -> Result<Hosts> {
+        let directory = Directory::new(RIG.name);
+        let mut fleet = Fleet::new(directory.path(), EVERYONE.len(), Logs::Captured)?;
+        fleet.set_for_all("RUST_LOG", "info"); // the rig waits for a line of the log
         let instance = |index: usize| {
             let volume = Volume::format(directory.path().join(index.to_string()), file_system)?;
-            Ok(Instance { process: None, volume, stored: Numbers::new(), is_installing: false })
+            fleet.set(index, "DEVTS_DATA", volume.path().join("data"));
+            Ok(Instance { volume, stored: Numbers::new(), is_installing: false })
         };
-        Ok(Fleet {
+        Ok(Hosts {
             instances: EVERYONE.into_iter().map(instance).collect::<Result<_>>()?,
-            first_port: free_ports(EVERYONE.len())?,
+            fleet,
             starts: 0,
             acknowledged: Kind::ALL.map(|kind| (kind, BTreeSet::new())).into(),
             has_transferred: false,
@@ -57,17 +60,16 @@ impl Fleet {
     pub(super) fn start(&mut self, indexes: &[usize]) -> Result {
         indexes.iter().try_for_each(|index| self.instances[*index].volume.mount())?;
         self.has_transferred = false;
-        let address = |index: usize| format!("127.0.0.1:{}", usize::from(self.first_port) + index);
-        for index in indexes {
+        for &index in indexes {
             self.starts += 1;
-            let instance = &mut self.instances[*index];
-            let mut command = Command::new(std::env::current_exe()?);
-            command.arg((self.starts << 32).to_string()).env(RIG_VARIABLE, RIG.name);
-            command.env("DEVTS_SEEDS", EVERYONE.map(address).join(",")).env("DEVTS_BIND", address(*index));
-            command.env("DEVTS_EXPECT", "3").env("DEVTS_DATA", instance.volume.path().join("data"));
-            command.env_remove("RUST_LOG"); // the rig waits for a line of the default log
-            command.env("DEVTS_RUNTIME", if self.starts.is_multiple_of(2) { "smol" } else { "tokio" });
-            instance.process = Some(Child::start(format!("instance {index}"), &mut command)?);
+            self.fleet.set(
+                index,
+                "DEVTS_RUNTIME",
+                if self.starts.is_multiple_of(2) { "smol" } else { "tokio" },
+            );
+            let first_number = (self.starts << 32).to_string();
+            self.fleet.start(index, std::env::current_exe()?, &[RIG.name, child::FLAG, &first_number])?;
+            let instance = &mut self.instances[index];
             instance.stored.clear();
             instance.is_installing = false;
         }
@@ -78,15 +80,13 @@ impl Fleet {
     /// ext4 can report success for an fsync that it interrupts, which a machine without power cannot.
     pub(super) fn cut_power(&mut self, indexes: &[usize]) -> Result {
         for index in indexes {
-            let instance = &mut self.instances[*index];
-            instance.process.iter_mut().for_each(Child::start_kill);
-            instance.volume.press_switch();
+            self.fleet[*index].start_kill();
+            self.instances[*index].volume.press_switch();
         }
         indexes.iter().try_for_each(|index| self.instances[*index].volume.wait_until_off())?;
         for index in indexes {
-            let mut process = self.instances[*index].process.take().expect("the instance is running");
-            process.kill();
-            process.stdout().rest()?.iter().try_for_each(|line| self.on_line(*index, line))?;
+            self.fleet[*index].stdout().rest()?.iter().try_for_each(|line| self.on_line(*index, line))?;
+            self.fleet.kill(*index);
             self.instances[*index].volume.unmount()?;
         }
         Ok(())
@@ -95,8 +95,8 @@ impl Fleet {
     /// Waits until so many further writes of each kind have been acknowledged.
     pub(super) fn wait_for_writes(&mut self, count: usize) -> Result {
         let goals = Kind::ALL.map(|kind| (kind, self.acknowledged[&kind].len() + count));
-        self.wait_until("acknowledged writes", |fleet| {
-            goals.iter().all(|(kind, goal)| fleet.acknowledged[kind].len() >= *goal)
+        self.wait_until("acknowledged writes", |hosts| {
+            goals.iter().all(|(kind, goal)| hosts.acknowledged[kind].len() >= *goal)
         })
     }
 
@@ -111,17 +111,17 @@ impl Fleet {
                 .flatten()
                 .any(|entry| is_unfinished(&entry.file_name().to_string_lossy()))
         };
-        self.wait_until("a checkpoint", |fleet| {
-            indexes.iter().any(|index| is_writing(&fleet.instances[*index]))
+        self.wait_until("a checkpoint", |hosts| {
+            indexes.iter().any(|index| is_writing(&hosts.instances[*index]))
         })
     }
 
     pub(super) fn wait_for_transfer(&mut self) -> Result {
-        self.wait_until("the transfer of a snapshot", |fleet| fleet.has_transferred)
+        self.wait_until("the transfer of a snapshot", |hosts| hosts.has_transferred)
     }
 
     pub(super) fn wait_for_install(&mut self, index: usize) -> Result {
-        self.wait_until("the install of a snapshot", |fleet| fleet.instances[index].is_installing)
+        self.wait_until("the install of a snapshot", |hosts| hosts.instances[index].is_installing)
     }
 
     /// Waits until each instance has all writes that have been acknowledged so far, and returns their number.
@@ -160,7 +160,7 @@ impl Fleet {
         missing
     }
 
-    fn wait_until(&mut self, what: &str, condition: impl Fn(&Fleet) -> bool) -> Result {
+    fn wait_until(&mut self, what: &str, condition: impl Fn(&Hosts) -> bool) -> Result {
         let deadline = Instant::now() + 3 * TIMEOUT;
         while Instant::now() < deadline {
             self.read_output()?;
@@ -174,11 +174,9 @@ impl Fleet {
 
     /// Fails if a process has exited.
     fn read_output(&mut self) -> Result {
-        for index in EVERYONE {
-            let Some(process) = &mut self.instances[index].process else { continue };
-            if let Some(status) = process.exit_status() {
-                return Err(process.error(format!("has exited with {status}")).into());
-            }
+        self.fleet.check_running()?;
+        for index in self.fleet.running() {
+            let process = &self.fleet[index];
             while let Some(line) = process.stderr().try_next_line() {
                 self.has_transferred |= line.contains(TRANSFER);
             }
