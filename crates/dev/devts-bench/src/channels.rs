@@ -4,6 +4,7 @@
 //! configuration.
 
 use crate::Result;
+use crate::flags::{Flags, Subcommand};
 use crate::host::Host;
 use crate::rounds::Spread;
 use devts::{Bytes, Channel, Context, Event, Node, NodeHandle};
@@ -16,8 +17,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// The subcommand for this benchmark.
-pub(crate) const SUBCOMMAND: &str = "channels";
+pub(crate) const SUBCOMMAND: Subcommand = Subcommand {
+    name: "channels",
+    arguments: "[RUNTIME [ROUNDS [SECONDS]]]",
+    help: "measures channels, and requests beside them, on four links",
+    run,
+};
 
 static MESSAGE: [u8; 64 << 10] = [7; 64 << 10];
 const WARM_UP: Duration = Duration::from_secs(2);
@@ -67,11 +72,10 @@ impl Sink {
     }
 }
 
-/// Runs `channels [RUNTIME [ROUNDS [SECONDS]]]`.
-pub(crate) fn run(arguments: &[String]) -> Result {
-    let host: Host = arguments.first().map_or(Ok(Host::TokioMulti), |name| name.parse())?;
-    let rounds: usize = arguments.get(1).map_or(Ok(3), |count| count.parse())?;
-    let time = Duration::from_secs(arguments.get(2).map_or(Ok(5), |seconds| seconds.parse())?);
+fn run(flags: &Flags) -> Result {
+    let host = flags.get("RUNTIME")?.unwrap_or(Host::TokioMulti);
+    let rounds: usize = flags.get("ROUNDS")?.unwrap_or(3);
+    let time = Duration::from_secs(flags.get("SECONDS")?.unwrap_or(5));
     println!("| Link | TCP, MB/s | One channel, MB/s | Request beside one, ms | Beside 32, ms |");
     println!("|---|---:|---:|---:|---:|");
     host.run(move |runtime| async move {

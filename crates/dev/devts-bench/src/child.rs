@@ -1,24 +1,28 @@
 //! Implements the benchmark's child processes, which are selected by undocumented arguments: a receiver that
 //! prints its port, an emitter that prints its sample, and an idle node.
 
+use crate::Result;
 use crate::core::{self, End};
+use crate::flags::{Flags, Subcommand};
 use crate::host::Host;
+use crate::lines::{self, decode, encode};
 use crate::pair::{self, Load, Sample};
 use crate::payload::{Large, Payload, Small};
-use crate::{Result, cluster, meter, raw};
+use crate::{cluster, meter, raw};
+use devts_harness::Child;
 use devts_rt::Runtime;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::io::Read;
-use std::num::ParseIntError;
-use std::str::FromStr;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The subcommand that starts a child process.
-pub(crate) const SUBCOMMAND: &str = "child";
+pub(crate) const SUBCOMMAND: Subcommand = Subcommand::member("child", run);
 
 /// The transport being measured.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Transport {
     Raw,
     Devts,
@@ -27,7 +31,7 @@ pub(crate) enum Transport {
 }
 
 /// The role of a child process.
-#[derive(Clone, Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Role {
     /// A receiver. Receivers are numbered from 0, and the others join through the port of receiver 0.
     Receive {
@@ -49,25 +53,27 @@ pub(crate) enum Role {
     },
 }
 
-/// Returns the command-line arguments that start a child process in this role.
-pub(crate) fn arguments(host: Host, role: Role) -> Vec<String> {
-    [SUBCOMMAND.to_owned(), host.to_string()]
-        .into_iter()
-        .chain(role.to_string().split(' ').map(str::to_owned))
-        .collect()
+/// Starts a process in the given role. These processes have no data, and choose their own ports.
+///
+/// glibc's use of `rep movsb` is disabled. On some AMD processors it is up to 20 times slower for certain
+/// distances between source and destination, which would make results depend on memory layout.
+pub(crate) fn start(host: Host, role: Role) -> Result<Child> {
+    let mut command = Command::new(std::env::current_exe()?);
+    command.args([SUBCOMMAND.name, &encode(&(host, &role))]);
+    command.env("GLIBC_TUNABLES", "glibc.cpu.x86_rep_movsb_threshold=100000000");
+    Ok(Child::start_with_stderr(format!("{role:?}"), &mut command, Stdio::inherit())?)
 }
 
 /// Runs a child process until it finishes or its parent exits.
-pub(crate) fn run(arguments: &[String]) -> Result {
-    let (host, role) = arguments.split_first().ok_or("missing runtime argument")?;
-    let role: Role = role.join(" ").parse()?;
+fn run(flags: &Flags) -> Result {
+    let (host, role): (Host, Role) = decode(&flags.required::<String>("SETUP")?)?;
     match role {
         Role::Receive { number, pinned: true, .. } => core::pin(End::Receiver(number))?,
         Role::Emit { load: Load { pinned: true, .. }, .. } => core::pin(End::Emitter)?,
         _ => {}
     }
     end_with_parent()?;
-    host.parse::<Host>()?.run(move |host| play(host, role))
+    host.run(move |host| play(host, role))
 }
 
 /// Makes this process exit when its parent does.
@@ -103,11 +109,11 @@ async fn receive<E: Payload>(
     match transport {
         Transport::Raw => {
             let listener = raw::listen(&host).await?;
-            println!("{}", listener.address().port());
+            lines::print(&listener.address().port());
             raw::serve::<E>(listener, size).await
         }
         transport => {
-            cluster::serve(port, size, transport == Transport::Secured, |port| println!("{port}")).await
+            cluster::serve(port, size, transport == Transport::Secured, |port| lines::print(&port)).await
         }
     }
 }
@@ -125,70 +131,25 @@ async fn emit<E: Payload>(host: Arc<dyn Runtime>, transport: Transport, ports: &
             pair::measure::<E>(client, load).await?
         }
     };
-    println!("{sample}");
+    lines::print(&sample);
     Ok(())
 }
 
 /// Runs an idle node and prints its port. If `watch` is nonzero, also prints the node's CPU time in ms per
 /// second, its resident memory, and its anonymous resident memory.
 async fn idle(host: Arc<dyn Runtime>, port: Option<u16>, watch: Duration) -> Result {
-    let _node = cluster::idle(port, |port| println!("{port}")).await?;
+    let node = cluster::idle(port).await?;
+    lines::print(&node.address().port());
     if !watch.is_zero() {
         // Wait for the activity caused by the join to die down.
         host.sleep(Duration::from_secs(2)).await;
         let start = meter::cpu();
         host.sleep(watch).await;
         let cpu = (meter::cpu() - start).as_secs_f64() * 1e3 / watch.as_secs_f64();
-        let (all, anonymous) = meter::memory()?;
-        println!("{cpu} {all} {anonymous}");
+        let (all, anonymous) = meter::memory_of(std::process::id())?;
+        lines::print(&(cpu, all, anonymous));
     }
     std::future::pending().await
-}
-
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Role::Receive { transport, size, number, port, pinned } => {
-                write!(f, "receive {transport} {pinned} {size} {number} {}", port.unwrap_or(0))
-            }
-            Role::Emit { transport, ports, load } => {
-                let Load { size, events, echoes, pinned, .. } = load;
-                write!(f, "emit {transport} {pinned} {size} {events} {echoes}")?;
-                ports.iter().try_for_each(|port| write!(f, " {port}"))
-            }
-            Role::Idle { port, watch } => write!(f, "idle {} {}", port.unwrap_or(0), watch.as_secs()),
-        }
-    }
-}
-
-impl FromStr for Role {
-    type Err = Box<dyn std::error::Error + Send + Sync>;
-
-    fn from_str(text: &str) -> Result<Role> {
-        let words: Vec<&str> = text.split(' ').collect();
-        let first = |port: &str| Ok::<_, ParseIntError>(Some(port.parse()?).filter(|port| *port != 0));
-        Ok(match words[..] {
-            ["receive", transport, pinned, size, number, port] => Role::Receive {
-                transport: transport.parse()?,
-                size: size.parse()?,
-                number: number.parse()?,
-                port: first(port)?,
-                pinned: pinned.parse()?,
-            },
-            ["emit", transport, pinned, size, events, echoes, ref ports @ ..] => {
-                let ports = ports.iter().map(|port| port.parse()).collect::<Result<Vec<u16>, _>>()?;
-                let size = size.parse()?;
-                let events = events.parse()?;
-                let echoes = echoes.parse()?;
-                let load = Load { receivers: ports.len(), size, events, echoes, pinned: pinned.parse()? };
-                Role::Emit { transport: transport.parse()?, ports, load }
-            }
-            ["idle", port, watch] => {
-                Role::Idle { port: first(port)?, watch: Duration::from_secs(watch.parse()?) }
-            }
-            _ => return Err(format!("invalid role: {text:?}").into()),
-        })
-    }
 }
 
 impl fmt::Display for Transport {
@@ -198,18 +159,5 @@ impl fmt::Display for Transport {
             Transport::Devts => "devts",
             Transport::Secured => "secured",
         })
-    }
-}
-
-impl FromStr for Transport {
-    type Err = String;
-
-    fn from_str(name: &str) -> Result<Transport, String> {
-        match name {
-            "raw" => Ok(Transport::Raw),
-            "devts" => Ok(Transport::Devts),
-            "secured" => Ok(Transport::Secured),
-            _ => Err(format!("unknown transport: {name}")),
-        }
     }
 }

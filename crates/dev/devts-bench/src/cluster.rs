@@ -2,13 +2,14 @@
 //! events and respond to requests.
 
 use crate::Result;
-use crate::meter::{Meter, Used};
+use crate::meter;
 use crate::pair::{self, Client, IN_FLIGHT};
 use crate::payload::{AskLarge, AskSmall, Large, Payload, Small};
 use devts::security::Keyring;
 use devts::{Builder, Context, Event, Node, NodeHandle, NodeId};
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// Announces how many events will follow.
 #[derive(Debug, Serialize, Deserialize, Event)]
@@ -21,7 +22,8 @@ struct Begin {
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("bench.done")]
 struct Done {
-    used: Used,
+    /// Its CPU time since [`Begin`].
+    used: Duration,
 }
 
 /// A node that counts events and responds to requests.
@@ -30,12 +32,12 @@ struct Receiver {
     size: usize,
     count: u64,
     handled: u64,
-    meter: Meter,
+    cpu_at_start: Duration,
 }
 
 impl Receiver {
     fn new(size: usize) -> Receiver {
-        Receiver { size, count: 0, handled: 0, meter: Meter::start() }
+        Receiver { size, count: 0, handled: 0, cpu_at_start: meter::cpu() }
     }
 
     #[inline]
@@ -43,7 +45,7 @@ impl Receiver {
         pair::check(event, self.handled, self.size);
         self.handled += 1;
         if self.handled == self.count {
-            cx.emit(Done { used: self.meter.read() })?;
+            cx.emit(Done { used: meter::cpu() - self.cpu_at_start })?;
         }
         Ok(())
     }
@@ -80,7 +82,7 @@ impl Node for Receiver {
 /// A node that collects the receivers' reports.
 #[derive(Debug)]
 struct Emitter {
-    done: async_channel::Sender<Used>,
+    done: async_channel::Sender<Duration>,
 }
 
 #[devts::node("bench.emitter")]
@@ -109,17 +111,9 @@ pub(crate) async fn serve(
     Ok(node.stopped().await?)
 }
 
-/// An idle node.
-#[derive(Debug)]
-pub(crate) struct Idle {
-    _node: NodeHandle<Receiver>,
-}
-
-/// Starts an idle node. If `port` is `None`, it starts a new cluster.
-pub(crate) async fn idle(port: Option<u16>, started: impl FnOnce(u16)) -> Result<Idle> {
-    let node = devts::join(port, Receiver::new(16)).await?;
-    started(node.address().port());
-    Ok(Idle { _node: node })
+/// Starts an idle node, and returns its handle. If `port` is `None`, it starts a new cluster.
+pub(crate) async fn idle(port: Option<u16>) -> Result<NodeHandle<impl Node>> {
+    Ok(devts::join(port, Receiver::new(16)).await?)
 }
 
 /// The emitter's side of the devts benchmark.
@@ -127,7 +121,7 @@ pub(crate) async fn idle(port: Option<u16>, started: impl FnOnce(u16)) -> Result
 pub(crate) struct DevtsClient {
     node: NodeHandle<Emitter>,
     receivers: Vec<NodeId>,
-    done: async_channel::Receiver<Used>,
+    done: async_channel::Receiver<Duration>,
     size: usize,
 }
 
@@ -160,13 +154,13 @@ impl DevtsClient {
 }
 
 impl<E: Payload> Client<E> for DevtsClient {
-    async fn one_way(&mut self, count: u64) -> Result<Used> {
+    async fn one_way(&mut self, count: u64) -> Result<Duration> {
         let event = E::sized(self.size);
         self.node.emit(Begin { count }).await?;
         for number in 0..count {
             self.node.emit(event.numbered(number)).await?;
         }
-        let mut used = Used::default();
+        let mut used = Duration::ZERO;
         for _ in &self.receivers {
             used += self.done.recv().await?;
         }

@@ -3,22 +3,29 @@
 //! A disk's fsync rate varies over time, so it is measured in alternation with the puts.
 
 use crate::Result;
+use crate::flags::{Flags, Subcommand};
 use crate::host::Host;
-use crate::process::start_child;
+use crate::place::Place;
 use crate::rounds::Spread;
 use devts::{Builder, Config};
+use devts_harness::{Fleet, Logs};
 use devts_nodes::{Kv, KvHandle};
 use devts_rt::Runtime;
 use std::fs::File;
 use std::future::Future;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The subcommand for this benchmark.
-pub(crate) const SUBCOMMAND: &str = "disk";
+pub(crate) const SUBCOMMAND: Subcommand = Subcommand {
+    name: "disk",
+    arguments: "DIRECTORY",
+    help: "measures a persistent Kv, along with the disk's raw fsync rate",
+    run,
+};
+/// The subcommand that writes a map. It stops its node gracefully for `stop`, and exits abruptly otherwise.
+pub(crate) const FILLER: Subcommand = Subcommand::member("disk-filler", fill);
 
 const ROUNDS: usize = 5;
 /// How long fsyncs and puts are each measured per round.
@@ -29,18 +36,14 @@ const VALUE: usize = 128;
 const ENTRIES: usize = 1_000_000;
 const BATCH: usize = 100;
 
-/// Runs `disk DIRECTORY`.
-///
-/// The child process that writes the map is started as `disk DIRECTORY fill HOW`. It stops its node
-/// gracefully if `HOW` is `stop`, and exits abruptly otherwise.
-pub(crate) fn run(arguments: &[String]) -> Result {
-    let (directory, rest) = arguments.split_first().ok_or("disk requires a directory, see --help")?;
-    let directory = PathBuf::from(directory);
-    let fill = rest.get(1).cloned();
-    Host::TokioMulti.run(async move |runtime| match fill {
-        Some(how) => write_map(runtime, &directory, how == "stop").await,
-        None => measure(runtime, &directory).await,
-    })
+fn run(flags: &Flags) -> Result {
+    let directory: PathBuf = flags.required("DIRECTORY")?;
+    Host::TokioMulti.run(async move |runtime| measure(runtime, &directory).await)
+}
+
+fn fill(flags: &Flags) -> Result {
+    let stops = flags.required::<String>("SETUP")? == "stop";
+    Host::TokioMulti.run(async move |runtime| write_map(runtime, &Place::from_env()?.directory, stops).await)
 }
 
 fn kv(runtime: &Arc<dyn Runtime>, directory: &Path) -> Builder<Kv> {
@@ -81,7 +84,7 @@ async fn measure(runtime: Arc<dyn Runtime>, directory: &Path) -> Result {
     Ok(())
 }
 
-pub(crate) fn print(what: &str, values: Vec<f64>) {
+fn print(what: &str, values: Vec<f64>) {
     let Spread { median, least, most } = Spread::of(values.into_iter());
     println!("| {what} | {median:.0} | {least:.0} - {most:.0} |");
 }
@@ -152,11 +155,11 @@ const FILL_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Fills a map in a child process, then returns how many milliseconds a node takes to start from that data.
 async fn start_with_map(runtime: &Arc<dyn Runtime>, directory: &Path, how: &str) -> Result<f64> {
-    let mut command = Command::new(std::env::current_exe()?);
-    command.arg(SUBCOMMAND).arg(directory).args(["fill", how]);
-    start_child(command)?.with_timeout(FILL_TIMEOUT).wait_for_success()?;
+    let mut fleet = Fleet::new(directory, 1, Logs::Inherited)?.with_timeout(FILL_TIMEOUT);
+    fleet.start_all(std::env::current_exe()?, &[FILLER.name, how])?;
+    fleet.stop(0)?;
     let start = Instant::now();
-    let node = kv(runtime, directory).await?;
+    let node = kv(runtime, &fleet.data(0)).await?;
     let took = start.elapsed();
     let entries = node.with(|kv, _| kv.store().entries()).await?;
     if entries != ENTRIES {

@@ -4,13 +4,14 @@ use crate::Result;
 use devts_rt::Runtime;
 use devts_smol::Smol;
 use devts_tokio::Tokio;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::future::Future;
 use std::str::FromStr;
 use std::sync::Arc;
 
 /// An async runtime.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Host {
     TokioMulti,
     TokioCurrent,
@@ -20,7 +21,7 @@ pub(crate) enum Host {
 impl Host {
     pub(crate) const ALL: [Host; 3] = [Host::TokioMulti, Host::TokioCurrent, Host::Smol];
 
-    pub(crate) fn name(self) -> &'static str {
+    fn name(self) -> &'static str {
         match self {
             Host::TokioMulti => "tokio-multi",
             Host::TokioCurrent => "tokio-current",

@@ -1,10 +1,10 @@
 //! Measures the CPU and memory usage of an idle node in a cluster of nine.
 
 use crate::Result;
-use crate::child::Role;
+use crate::child::{self, Role};
 use crate::host::Host;
+use crate::lines::receive;
 use crate::options::Options;
-use crate::process::{read_port, start_role};
 use std::time::Duration;
 
 /// The number of nodes, which form a full mesh.
@@ -26,23 +26,19 @@ pub(crate) fn run(options: &Options) -> Result<Vec<Idle>> {
 }
 
 fn watch(host: Host, time: Duration) -> Result<Idle> {
-    let first = start_role(host, Role::Idle { port: None, watch: Duration::ZERO })?;
-    let port = Some(read_port(&first)?);
+    let first = child::start(host, Role::Idle { port: None, watch: Duration::ZERO })?;
+    let port = Some(receive::<u16>(&first)?);
     let mut others = Vec::new();
     for _ in 2..NODES {
-        others.push(start_role(host, Role::Idle { port, watch: Duration::ZERO })?);
+        others.push(child::start(host, Role::Idle { port, watch: Duration::ZERO })?);
     }
     for other in &others {
-        read_port(other)?;
+        receive::<u16>(other)?;
     }
-    let last = start_role(host, Role::Idle { port, watch: time })?;
-    read_port(&last)?;
-    let line = last.stdout().next_line()?;
-    let numbers = line.split_whitespace().map(str::parse).collect::<Result<Vec<f64>, _>>()?;
-    let [cpu, all, anonymous] = numbers[..] else {
-        return Err(format!("invalid idle sample: {line:?}").into());
-    };
-    let mib = |bytes: f64| bytes / f64::from(1 << 20);
+    let last = child::start(host, Role::Idle { port, watch: time })?;
+    receive::<u16>(&last)?;
+    let (cpu, all, anonymous): (f64, u64, u64) = receive(&last)?;
+    let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
     eprintln!("{host:13} idle  {cpu:.3} ms/s  {:.1} MiB", mib(all));
     Ok(Idle { host, cpu, memory: [mib(all), mib(anonymous)] })
 }

@@ -1,53 +1,10 @@
-//! Measures the CPU time, memory usage and allocations of a process.
+//! Measures the CPU time and the memory usage of a process.
 
-use crate::ALLOCATOR;
-use serde::{Deserialize, Serialize};
-use std::ops::AddAssign;
 use std::path::Path;
 use std::time::Duration;
 
 /// The number of clock ticks per second, which is the unit of CPU time in `/proc`.
 pub(crate) const TICKS: f64 = 100.0;
-
-/// Whether the counting allocator is installed. All allocation counts are zero otherwise.
-pub(crate) const COUNTS_ALLOCATIONS: bool = cfg!(feature = "allocations");
-
-/// The resources used during a measurement.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Used {
-    /// The number of allocations and reallocations.
-    pub(crate) allocations: u64,
-    /// The CPU time of all threads, in nanoseconds.
-    pub(crate) cpu: u64,
-}
-
-impl AddAssign for Used {
-    fn add_assign(&mut self, other: Used) {
-        self.allocations += other.allocations;
-        self.cpu += other.cpu;
-    }
-}
-
-/// Measures resource usage from the moment it is created.
-#[derive(Debug)]
-pub(crate) struct Meter(Used);
-
-impl Meter {
-    pub(crate) fn start() -> Meter {
-        Meter(now())
-    }
-
-    /// Returns the resources used since the meter was started.
-    pub(crate) fn read(&self) -> Used {
-        let now = now();
-        Used { allocations: now.allocations - self.0.allocations, cpu: now.cpu - self.0.cpu }
-    }
-}
-
-fn now() -> Used {
-    let counted = ALLOCATOR.stats();
-    Used { allocations: (counted.allocations + counted.reallocations) as u64, cpu: cpu().as_nanos() as u64 }
-}
 
 /// Returns the total CPU time of this process.
 #[cfg(unix)]
@@ -84,18 +41,25 @@ impl Stat {
     }
 }
 
-/// Returns the total and the anonymous resident memory of this process, in bytes.
-pub(crate) fn memory() -> crate::Result<(u64, u64)> {
-    memory_of(std::process::id())
-}
-
 /// Returns the total and the anonymous resident memory of a process, in bytes.
 pub(crate) fn memory_of(process: u32) -> crate::Result<(u64, u64)> {
     Ok((status_bytes(process, "VmRSS:")?, status_bytes(process, "RssAnon:")?))
 }
 
+/// Returns the peak resident memory of a process in bytes, since its start or [`reset_peak_memory`].
+pub(crate) fn peak_memory(process: u32) -> crate::Result<u64> {
+    status_bytes(process, "VmHWM:")
+}
+
+/// Lowers the peak resident memory of a process to the current one, which is command 5 of `clear_refs`.
+pub(crate) fn reset_peak_memory(process: u32) -> crate::Result {
+    let path = format!("/proc/{process}/clear_refs");
+    std::fs::write(&path, "5")
+        .map_err(|error| format!("cannot reset the peak memory in {path}: {error}").into())
+}
+
 /// Returns an amount of memory from the status of a process.
-pub(crate) fn status_bytes(process: u32, field: &str) -> crate::Result<u64> {
+fn status_bytes(process: u32, field: &str) -> crate::Result<u64> {
     let path = format!("/proc/{process}/status");
     let status = std::fs::read_to_string(&path)?;
     let line = status.lines().find_map(|line| line.strip_prefix(field));

@@ -1,14 +1,15 @@
-//! Parses the command line.
+//! The options of the benchmark of events and requests.
 
 use crate::Result;
 use crate::child::Transport;
+use crate::flags::Flags;
 use crate::host::Host;
 use crate::pair::Load;
 use std::path::PathBuf;
 use std::time::Duration;
 
 pub(crate) const HELP: &str = "\
-devts-bench: compares devts with plain framed TCP, using processes on loopback
+compares devts with plain framed TCP, using processes on loopback
 
 --quick         run two short pairs per runtime and size instead of five
 --pairs N       number of pairs of runs (raw, devts) per runtime and size
@@ -21,27 +22,10 @@ devts-bench: compares devts with plain framed TCP, using processes on loopback
 --idle S        seconds to measure the idle cluster; 0 skips it
 --unpinned      do not pin processes to cores
 --tls           compare devts with TLS (\"devts\") against devts without TLS (\"raw\")
---svg PATH      also plot the ratios
-
-devts-bench channels [RUNTIME [ROUNDS [SECONDS]]]: measures channels, and requests beside them, on four links
-devts-bench disk DIRECTORY: measures a persistent Kv, along with the disk's raw fsync rate
-devts-bench store DIRECTORY [ROUNDS] [commits|reads|waits|waiters]: measures a three-node Store against its limits
-devts-bench queue DIRECTORY [JOBS]: measures a job queue of three processes (default: 30000 jobs per round)
-devts-bench state DIRECTORY [MIB [ROW_BYTES]]: measures a large Store (default: 1024 MiB in rows of 1024 bytes) during checkpoints and disk loss
-devts-bench compaction DIRECTORY [OPTION..]: measures a Machine with a large map of structs at full load, and has its own --help
-
-These need no release build, and each has its own --help:
-devts-bench overload: offers three processes more calls than they can serve
-devts-bench slow-nodes: slows down one of the three voters of a store
-
-These need `--features redis`, and each has its own --help:
-devts-bench http: compares an axum service on `Services` with the same service on Redis
-devts-bench restart: restarts the three instances of that service under load, and fails if a request fails
-devts-bench traffic: counts the bytes per login and the gossip, by number of instances
-devts-bench web: compares `Kv`, rate limits and jobs with Redis, without HTTP and encryption";
+--svg PATH      also plot the ratios";
 
 /// The encoded event sizes to measure.
-pub(crate) const SIZES: [usize; 4] = [16, 256, 4096, 65536];
+const SIZES: [usize; 4] = [16, 256, 4096, 65536];
 
 /// The sizes that are also measured with several receivers.
 const FAN_SIZES: [usize; 2] = [16, 4096];
@@ -67,51 +51,30 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// Parses the arguments. Returns `None` for `--help`.
-    pub(crate) fn parse(arguments: &[String]) -> Result<Option<Options>> {
-        let quick = arguments.iter().any(|argument| argument == "--quick");
-        let mut options = Options {
-            quick,
-            pairs: if quick { 2 } else { 5 },
-            wait_budget: Duration::from_secs(if quick { 0 } else { 600 }),
-            hosts: Host::ALL.to_vec(),
-            sizes: SIZES.to_vec(),
-            fans: vec![3, 15],
-            pinned: true,
-            idle: Duration::from_secs(if quick { 3 } else { 10 }),
-            svg: None,
-            transports: [Transport::Raw, Transport::Devts],
-            events: None,
-            echoes: None,
+    pub(crate) fn read(flags: &Flags) -> Result<Options> {
+        let quick = flags.has("--quick");
+        let sizes = match flags.get("--size")? {
+            None => SIZES.into(),
+            Some(size) if SIZES.contains(&size) => vec![size],
+            Some(size) => return Err(format!("unsupported size {size}: expected one of {SIZES:?}").into()),
         };
-        let mut rest = arguments.iter();
-        while let Some(flag) = rest.next() {
-            match flag.as_str() {
-                "--quick" => {}
-                "--unpinned" => options.pinned = false,
-                "--tls" => options.transports = [Transport::Devts, Transport::Secured],
-                "--help" | "-h" => return Ok(None),
-                _ => options
-                    .set(flag, rest.next().ok_or_else(|| format!("{flag} requires a value, see --help"))?)?,
-            }
-        }
-        Ok(Some(options))
-    }
-
-    fn set(&mut self, flag: &str, value: &str) -> Result {
-        match flag {
-            "--pairs" => self.pairs = value.parse::<usize>()?.max(1),
-            "--host" => self.hosts = vec![value.parse()?],
-            "--size" => self.sizes = vec![size(value)?],
-            "--fan" => self.fans = fans(value)?,
-            "--patience" => self.wait_budget = Duration::from_secs(value.parse()?),
-            "--events" => self.events = Some(value.parse()?),
-            "--echoes" => self.echoes = Some(value.parse()?),
-            "--idle" => self.idle = Duration::from_secs(value.parse()?),
-            "--svg" => self.svg = Some(value.into()),
-            _ => return Err(format!("unknown option {flag}, see --help").into()),
-        }
-        Ok(())
+        Ok(Options {
+            quick,
+            pairs: flags.get("--pairs")?.unwrap_or(if quick { 2 } else { 5 }).max(1),
+            wait_budget: Duration::from_secs(flags.get("--patience")?.unwrap_or(if quick { 0 } else { 600 })),
+            hosts: flags.get("--host")?.map_or(Host::ALL.into(), |host| vec![host]),
+            sizes,
+            fans: flags.list("--fan", "3,15")?.into_iter().filter(|count| *count > 0).collect(),
+            pinned: !flags.has("--unpinned"),
+            idle: Duration::from_secs(flags.get("--idle")?.unwrap_or(if quick { 3 } else { 10 })),
+            svg: flags.get("--svg")?,
+            transports: match flags.has("--tls") {
+                true => [Transport::Devts, Transport::Secured],
+                false => [Transport::Raw, Transport::Devts],
+            },
+            events: flags.get("--events")?,
+            echoes: flags.get("--echoes")?,
+        })
     }
 
     /// Returns the workloads with a single receiver.
@@ -148,19 +111,4 @@ impl Options {
     fn echoes(&self) -> u64 {
         self.echoes.unwrap_or(if self.quick { 2_000 } else { 10_000 })
     }
-}
-
-fn size(text: &str) -> Result<usize> {
-    let size = text.parse()?;
-    if SIZES.contains(&size) {
-        Ok(size)
-    } else {
-        Err(format!("unsupported size {size}: expected one of {SIZES:?}").into())
-    }
-}
-
-/// Parses a list such as `3,15`. `0` means none.
-fn fans(text: &str) -> Result<Vec<usize>> {
-    let counts = text.split(',').map(str::parse).collect::<Result<Vec<usize>, _>>()?;
-    Ok(counts.into_iter().filter(|count| *count > 0).collect())
 }

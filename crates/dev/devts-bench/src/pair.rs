@@ -2,10 +2,10 @@
 //! then sequential requests, then concurrent requests.
 
 use crate::Result;
-use crate::meter::{Meter, Used};
+use crate::meter;
 use crate::payload::Payload;
+use serde::{Deserialize, Serialize};
 use std::future::Future;
-use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 /// The number of requests in flight in the concurrent measurement.
@@ -16,9 +16,9 @@ pub(crate) const MAX_IN_FLIGHT: usize = 256;
 
 /// The emitter's side of a transport.
 pub(crate) trait Client<E: Payload>: Send {
-    /// Emits `count` events, and waits until all receivers have handled them. Returns the resources that the
+    /// Emits `count` events, and waits until all receivers have handled them. Returns the CPU time that the
     /// receivers used.
-    fn one_way(&mut self, count: u64) -> impl Future<Output = Result<Used>> + Send;
+    fn one_way(&mut self, count: u64) -> impl Future<Output = Result<Duration>> + Send;
     /// Announces how many requests will follow. Fan-out measurements make no requests.
     fn begin_echo(&mut self, count: u64) -> impl Future<Output = Result> + Send;
     /// Makes one request.
@@ -28,7 +28,7 @@ pub(crate) trait Client<E: Payload>: Send {
 }
 
 /// The workload of one measurement.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Load {
     /// The number of receivers, each of which receives every event.
     pub(crate) receivers: usize,
@@ -49,14 +49,12 @@ pub(crate) fn check<E: Payload>(event: &E, number: u64, size: usize) {
 }
 
 /// The result of one measurement.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Sample {
     /// Events per second, from the first emit until the last receiver has handled the last event.
     pub(crate) events: f64,
     /// The CPU time of all processes, in nanoseconds per event.
     pub(crate) cpu: f64,
-    /// The allocations per event at the emitter and at the receivers.
-    pub(crate) allocations: [f64; 2],
     /// The median and the 99th percentile of the request latency, in microseconds.
     pub(crate) echo: [f64; 2],
     /// Requests per second with [`IN_FLIGHT`] in flight, or 0 if the requests are too large for that
@@ -68,12 +66,11 @@ pub(crate) struct Sample {
 pub(crate) async fn measure<E: Payload>(mut client: impl Client<E>, load: Load) -> Result<Sample> {
     let Load { size, events, echoes, .. } = load;
     client.one_way(events.div_ceil(8)).await?;
-    let meter = Meter::start();
+    let cpu_at_start = meter::cpu();
     let start = Instant::now();
     let receivers = client.one_way(events).await?;
     let one_way = start.elapsed();
-    let emitter = meter.read();
-    let event = |total: u64| total as f64 / events as f64;
+    let emitter = meter::cpu() - cpu_at_start;
     client.begin_echo(echoes.div_ceil(8) + echoes).await?;
     echo(&mut client, 0, echoes.div_ceil(8), size).await?;
     let latencies = echo(&mut client, echoes.div_ceil(8), echoes, size).await?;
@@ -84,8 +81,7 @@ pub(crate) async fn measure<E: Payload>(mut client: impl Client<E>, load: Load) 
     let took = start.elapsed();
     Ok(Sample {
         events: events as f64 / one_way.as_secs_f64(),
-        cpu: event(emitter.cpu + receivers.cpu),
-        allocations: [event(emitter.allocations), event(receivers.allocations)],
+        cpu: (emitter + receivers).as_nanos() as f64 / events as f64,
         echo: [percentile(&latencies, 50), percentile(&latencies, 99)],
         echoes: many as f64 / took.as_secs_f64(),
     })
@@ -117,38 +113,10 @@ fn percentile(sorted: &[Duration], percent: usize) -> f64 {
         .map_or(0.0, |latency| latency.as_secs_f64() * 1e6)
 }
 
-/// Formats the sample as a line for the parent process to parse.
-impl std::fmt::Display for Sample {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Sample { events, cpu, allocations: [emitter, receiver], echo: [p50, p99], echoes } = self;
-        write!(f, "{events} {cpu} {emitter} {receiver} {p50} {p99} {echoes}")
-    }
-}
-
-impl FromStr for Sample {
-    type Err = Box<dyn std::error::Error + Send + Sync>;
-
-    fn from_str(line: &str) -> Result<Sample> {
-        let numbers = line.split_whitespace().map(str::parse).collect::<Result<Vec<f64>, _>>()?;
-        let [events, cpu, emitter, receiver, p50, p99, echoes] = numbers[..] else {
-            return Err(format!("invalid sample: {line:?}").into());
-        };
-        Ok(Sample { events, cpu, allocations: [emitter, receiver], echo: [p50, p99], echoes })
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Sample, percentile};
+    use super::percentile;
     use std::time::Duration;
-
-    #[test]
-    fn sample_round_trips_through_text() {
-        let sample =
-            Sample { events: 1.5e6, cpu: 80.25, allocations: [0.0, 1.0], echo: [31.5, 99.0], echoes: 2e5 };
-        assert_eq!(sample.to_string().parse::<Sample>().unwrap(), sample);
-        assert!("1 2 3".parse::<Sample>().is_err());
-    }
 
     #[test]
     fn percentiles_are_computed_from_sorted_latencies() {

@@ -3,13 +3,14 @@
 
 use crate::Result;
 use crate::framed::{Reader, Writer};
-use crate::meter::{Meter, Used};
+use crate::meter;
 use crate::pair::{Client, IN_FLIGHT};
 use crate::payload::Payload;
 use devts_rt::{Listener, Runtime, Stream};
 use serde::{Deserialize, Serialize};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Announces how many events or requests will follow.
 #[derive(Debug, Serialize, Deserialize)]
@@ -41,7 +42,7 @@ impl RawClient {
 }
 
 impl<E: Payload> Client<E> for RawClient {
-    async fn one_way(&mut self, count: u64) -> Result<Used> {
+    async fn one_way(&mut self, count: u64) -> Result<Duration> {
         let RawClient { writer, readers, streams, size } = self;
         let event = E::sized(*size);
         writer.put(streams, &Begin { count, echo: false }).await?;
@@ -49,9 +50,9 @@ impl<E: Payload> Client<E> for RawClient {
             writer.put(streams, &event.numbered(number)).await?;
         }
         writer.flush(streams).await?;
-        let mut used = Used::default();
+        let mut used = Duration::ZERO;
         for (reader, stream) in readers.iter_mut().zip(streams) {
-            used += reader.next(stream).await?.ok_or("a receiver disconnected")?;
+            used += reader.next::<Duration>(stream).await?.ok_or("a receiver disconnected")?;
         }
         Ok(used)
     }
@@ -95,7 +96,7 @@ pub(crate) async fn serve<E: Payload>(listener: Box<dyn Listener>, size: usize) 
     let mut writer = Writer::new();
     let mut reader = Reader::new();
     while let Some(Begin { count, echo }) = reader.next(&mut client[0]).await? {
-        let meter = Meter::start();
+        let cpu_at_start = meter::cpu();
         for number in 0..count {
             if !reader.has_next() {
                 writer.flush(&mut client).await?; // send the buffered responses in one write
@@ -107,7 +108,7 @@ pub(crate) async fn serve<E: Payload>(listener: Box<dyn Listener>, size: usize) 
             }
         }
         if !echo {
-            writer.put(&mut client, &meter.read()).await?;
+            writer.put(&mut client, &(meter::cpu() - cpu_at_start)).await?;
         }
         writer.flush(&mut client).await?;
     }

@@ -2,13 +2,14 @@
 //! background load affects both equally.
 
 use crate::Result;
-use crate::child::{Role, Transport};
+use crate::child::{self, Role, Transport};
 use crate::host::Host;
+use crate::lines::receive;
 use crate::options::Options;
 use crate::others::{Others, QUIET, wait};
 use crate::pair::{Load, Sample};
-use crate::process::{read_port, start_role};
 use devts_harness::Child;
+use devts_harness::chart::Ratio;
 use std::fmt;
 use std::time::{Duration, Instant};
 
@@ -46,6 +47,11 @@ impl Spread {
         let high = sorted.len() / 2;
         let median = (at(low) + at(high)) / 2.0;
         Spread { median, least: at(0), most: at(sorted.len().saturating_sub(1)) }
+    }
+
+    /// Returns the bar of a chart for a spread of ratios.
+    pub(crate) fn bar(self, workload: String, baseline: &'static str) -> Ratio {
+        Ratio { workload, baseline, median: self.median, range: [self.least, self.most] }
     }
 }
 
@@ -137,17 +143,17 @@ fn pair(host: Host, load: Load, [one, other]: [Transport; 2]) -> Result<Pair> {
 fn sample(host: Host, transport: Transport, load: Load) -> Result<(Sample, f64)> {
     let others = Others::start();
     let Load { size, pinned, .. } = load;
-    let receive = |number, port| start_role(host, Role::Receive { transport, size, number, port, pinned });
-    let mut processes = vec![receive(0, None)?];
-    let mut ports = vec![read_port(&processes[0])?];
+    let start = |number, port| child::start(host, Role::Receive { transport, size, number, port, pinned });
+    let mut processes = vec![start(0, None)?];
+    let mut ports = vec![receive(&processes[0])?];
     for number in 1..load.receivers {
-        processes.push(receive(number, Some(ports[0]))?);
+        processes.push(start(number, Some(ports[0]))?);
     }
     for process in &processes[1..] {
-        ports.push(read_port(process)?);
+        ports.push(receive(process)?);
     }
-    let emitter = start_role(host, Role::Emit { transport, ports, load })?;
-    let sample = emitter.stdout().next_line()?.parse()?;
+    let emitter = child::start(host, Role::Emit { transport, ports, load })?;
+    let sample = receive(&emitter)?;
     processes.push(emitter);
     let ours: Vec<u32> = processes.iter().map(Child::id).collect();
     Ok((sample, others.read(&ours)))

@@ -2,6 +2,7 @@
 //! while the state is checkpointed, transferred to a node with an empty disk, and read after a restart.
 
 use crate::Result;
+use crate::flags::{Flags, Subcommand};
 use crate::host::Host;
 use crate::trio::{Report, Table, Trio};
 use bytes::Bytes;
@@ -9,9 +10,16 @@ use devts_nodes::store::StoreHandle;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The subcommand for this benchmark.
-pub(crate) const SUBCOMMAND: &str = "state";
+pub(crate) const SUBCOMMAND: Subcommand =
+    Subcommand { name: "state", arguments: "DIRECTORY [MIB [ROW_BYTES]]", help: HELP, run };
 
+const HELP: &str = "\
+measures a large Store during checkpoints and the loss of a disk
+
+By default, the state has 1024 MiB in rows of 1024 bytes";
+
+/// The member that loses its disk, and is restarted.
+const LAST: usize = 2;
 /// The total size of the values in one command.
 const COMMAND_BYTES: usize = 64 << 10;
 /// The delay between commands once the state has reached its full size. This yields about 12 MiB per second.
@@ -20,16 +28,14 @@ const REPORT: Duration = Duration::from_secs(1);
 /// The timeout for each phase.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Runs `state DIRECTORY [MIB [ROW_BYTES]]`.
-pub(crate) fn run(arguments: &[String]) -> Result {
-    let directory = PathBuf::from(arguments.first().ok_or("state requires a directory, see --help")?);
-    let mib: u64 = arguments.get(1).map_or(Ok(1024), |mib| mib.parse())?;
-    let row_bytes: usize = arguments.get(2).map_or(Ok(1024), |bytes| bytes.parse())?;
+fn run(flags: &Flags) -> Result {
+    let directory: PathBuf = flags.required("DIRECTORY")?;
+    let mib: u64 = flags.get("MIB")?.unwrap_or(1024);
+    let row_bytes: usize = flags.get("ROW_BYTES")?.unwrap_or(1024);
     if mib == 0 || !(1..=COMMAND_BYTES).contains(&row_bytes) {
         return Err(format!("the state needs at least 1 MiB, and a row 1 to {COMMAND_BYTES} bytes").into());
     }
     Host::TokioMulti.run(async move |runtime| {
-        std::fs::create_dir_all(&directory)?;
         let trio = Trio::start(&runtime, &directory).await?;
         let rows = (mib << 20) / row_bytes as u64;
         let mut writer = Writer { trio, value: vec![7; row_bytes].into(), rows, next: 0 };
@@ -45,17 +51,21 @@ async fn measure(writer: &mut Writer) -> Result {
     let all_have_it = move |reports: &[Report]| Ok(reports.iter().all(|report| report.rows == rows));
     writer.until("filling the state", all_have_it).await?;
     writer.until("compaction and checkpoint on all members", next_checkpoints(&writer.trio)?).await?;
-    writer.trio.replace_disk()?;
+    let fleet = &mut writer.trio.fleet;
+    fleet.kill(LAST);
+    // Removing the files would stall the disk that the other members use.
+    std::fs::rename(fleet.data(LAST), fleet.directory().join("lost"))?;
+    fleet.restart(LAST)?;
     writer.until("transfer to an empty disk", all_have_it).await?;
     writer.until("compaction and checkpoint after the transfer", next_checkpoints(&writer.trio)?).await?;
-    writer.trio.restart()?;
+    writer.trio.fleet.restart(LAST)?;
     writer.until("restart", all_have_it).await?;
     writer.until("compaction and checkpoint after the restart", next_checkpoints(&writer.trio)?).await
 }
 
 /// Returns a condition that holds once every member has written a checkpoint that it starts after this call.
 fn next_checkpoints(trio: &Trio) -> Result<impl Fn(&[Report]) -> Result<bool> + use<>> {
-    let directories = [0, 1, 2].map(|member| trio.directory(member));
+    let directories = [0, 1, 2].map(|member| trio.fleet.data(member));
     let segments = directories.iter().map(|directory| last(directory, "log-")).collect::<Result<Vec<_>>>()?;
     Ok(move |_: &[Report]| {
         let states =

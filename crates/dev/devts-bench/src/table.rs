@@ -1,11 +1,10 @@
-//! Prints the results as Markdown tables.
+//! Prints the results as Markdown tables, and plots them.
 
-use crate::bars::{self, Bar};
 use crate::child::Transport;
 use crate::idle::Idle;
-use crate::meter::COUNTS_ALLOCATIONS;
-use crate::pair::{IN_FLIGHT, MAX_IN_FLIGHT};
+use crate::pair::{IN_FLIGHT, MAX_IN_FLIGHT, Sample};
 use crate::rounds::{Cell, Spread};
+use devts_harness::chart::{self, Better, Ratios};
 use std::fmt::Write;
 
 /// Formats all result tables.
@@ -22,8 +21,7 @@ fn write_all(
     fans: &[Cell],
     idle: &[Idle],
 ) -> std::fmt::Result {
-    let is_usual = transports == [Transport::Raw, Transport::Devts];
-    if !is_usual {
+    if transports != [Transport::Raw, Transport::Devts] {
         writeln!(out, "Here \"raw\" is {}, and \"devts\" is {}.\n", transports[0], transports[1])?;
     }
     one_way(out, cells)?;
@@ -36,8 +34,7 @@ fn write_all(
     if !idle.is_empty() {
         idles(out, idle)?;
     }
-    // The targets are relative to plain TCP.
-    if is_usual { targets(out, &bars::bars(cells, fans, idle)) } else { Ok(()) }
+    Ok(())
 }
 
 fn one_way(out: &mut String, cells: &[Cell]) -> std::fmt::Result {
@@ -69,27 +66,12 @@ fn others(out: &mut String, cells: &[Cell]) -> std::fmt::Result {
 
 fn used(out: &mut String, cells: &[Cell]) -> std::fmt::Result {
     out.push_str("\n### Cost per event, one way\n\n");
-    out.push_str(
-        "| runtime | bytes | raw CPU ns, both ends | devts CPU ns | devts / raw | allocations: raw | devts |\n",
-    );
-    out.push_str("|---|---:|---:|---:|---:|---:|---:|\n");
+    out.push_str("| runtime | bytes | raw CPU ns, both ends | devts CPU ns | devts / raw |\n");
+    out.push_str("|---|---:|---:|---:|---:|\n");
     for cell in cells {
-        let [raw, devts] = cell.medians(|sample| sample.cpu);
+        let [raw, devts] = cell.medians(|sample| sample.cpu).map(thousands);
         let ratio = cell.ratio(|sample| sample.cpu).median;
-        let [raw_emitter, emitter] = cell.medians(|sample| sample.allocations[0]);
-        let [raw_receiver, receiver] = cell.medians(|sample| sample.allocations[1]);
-        let allocations = match COUNTS_ALLOCATIONS {
-            true => format!("{raw_emitter:.4} + {raw_receiver:.4} | {emitter:.4} + {receiver:.4}"),
-            false => "not counted | not counted".into(),
-        };
-        writeln!(
-            out,
-            "| {} | {} | {} | {} | {ratio:.2} | {allocations} |",
-            cell.host,
-            cell.size,
-            thousands(raw),
-            thousands(devts),
-        )?;
+        writeln!(out, "| {} | {} | {raw} | {devts} | {ratio:.2} |", cell.host, cell.size)?;
     }
     Ok(())
 }
@@ -156,13 +138,15 @@ fn idles(out: &mut String, idle: &[Idle]) -> std::fmt::Result {
     Ok(())
 }
 
-fn targets(out: &mut String, bars: &[Bar]) -> std::fmt::Result {
-    out.push_str("\n### Targets\n\n| benchmark | target | measured | |\n|---|---|---:|---|\n");
-    for bar in bars {
-        let verdict = if bar.holds { "met" } else { "**missed**" };
-        writeln!(out, "| {} | {} | {} | {verdict} |", bar.what, bar.target, bar.measured)?;
-    }
-    Ok(())
+/// Draws the ratios of the events per second, and of the median latency of requests.
+pub(crate) fn plot(cells: &[Cell]) -> String {
+    let ratios = |figure: fn(&Sample) -> f64| {
+        cells.iter().map(move |cell| cell.ratio(figure).bar(format!("{} B, {}", cell.size, cell.host), "raw"))
+    };
+    chart::svg(&[
+        Ratios::new("Events per second", Better::Higher, ratios(|sample| sample.events)),
+        Ratios::new("Median round trip", Better::Lower, ratios(|sample| sample.echo[0])),
+    ])
 }
 
 /// Rounds a number and formats it with thousands separators.

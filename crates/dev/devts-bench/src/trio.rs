@@ -2,23 +2,24 @@
 //! are child processes.
 
 use crate::Result;
+use crate::flags::{Flags, Subcommand};
 use crate::host::Host;
-use crate::process::{peak_memory, start_child, three_ports};
+use crate::lines::{self, query};
+use crate::meter::peak_memory;
+use crate::place::{MEMBERS, Place};
 use bytes::Bytes;
-use devts::Builder;
-use devts_harness::Child;
+use devts_harness::{Directory, Fleet, Logs};
 use devts_nodes::store::{At, Machine, Store, StoreHandle, status};
 use devts_rt::Runtime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// The subcommand that starts one of the other members.
-pub(crate) const SUBCOMMAND: &str = "store-member";
+pub(crate) const SUBCOMMAND: Subcommand = Subcommand::member("store-member", run);
 /// The maximum number of attempts to start a cluster in which this process is the leader. The first leader
 /// is random.
 const TRIES: usize = 50;
@@ -73,13 +74,17 @@ impl Probe {
         probe
     }
 
-    fn report(&self) -> String {
-        let peak_memory = peak_memory().unwrap_or_default();
-        format!("{} {} {peak_memory}", self.wait.swap(0, Relaxed), self.rows.load(Relaxed))
+    fn report(&self) -> Report {
+        Report {
+            wait: Duration::from_micros(self.wait.swap(0, Relaxed)),
+            rows: self.rows.load(Relaxed),
+            peak_memory: peak_memory(std::process::id()).unwrap_or_default(),
+        }
     }
 }
 
 /// A member's measurements since its previous report.
+#[derive(Serialize, Deserialize)]
 pub(crate) struct Report {
     /// The longest wait for a turn.
     pub(crate) wait: Duration,
@@ -88,49 +93,42 @@ pub(crate) struct Report {
     pub(crate) peak_memory: u64,
 }
 
-/// Runs `store-member DIRECTORY PORT PORT PORT`, where the first port is this member's own.
-///
-/// The member prints a report for each line on stdin, and exits when its parent does.
-pub(crate) fn run(arguments: &[String]) -> Result {
-    let (directory, ports) = arguments.split_first().ok_or("a member needs a directory")?;
-    let directory = PathBuf::from(directory);
-    let ports = ports.to_vec();
+/// Prints a report for each line on stdin, and exits when the parent does.
+fn run(_: &Flags) -> Result {
     Host::TokioMulti.run(async move |runtime| {
-        let store = StoreHandle::from(member(&runtime, &directory, &ports)?.await?);
+        let store = join(Place::from_env()?, &runtime).await?;
         let probe = Probe::start(&store);
         std::thread::spawn(move || {
-            std::io::stdin().lines().for_each(|_| println!("{}", probe.report()));
+            std::io::stdin().lines().for_each(|_| lines::print(&probe.report()));
             std::process::exit(0)
         });
         Ok(store.node().stopped().await?)
     })
 }
 
-fn member(runtime: &Arc<dyn Runtime>, directory: &Path, ports: &[String]) -> Result<Builder<Store<Table>>> {
-    let addresses: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-    let node = devts::join(addresses.join(","), Store::open(directory)?.machine::<Table>());
-    Ok(node.expect(3).bind(&*addresses[0]).timeout(Duration::from_secs(100)).runtime(runtime.clone()))
+async fn join(place: Place, runtime: &Arc<dyn Runtime>) -> Result<StoreHandle<Table>> {
+    let node = place.join(Store::open(&place.directory)?.machine::<Table>(), runtime);
+    Ok(node.timeout(Duration::from_secs(100)).await?.into())
 }
 
-/// A running three-member cluster.
+/// A running three-member cluster. This process is member 0.
 pub(crate) struct Trio {
     pub(crate) store: StoreHandle<Table>,
+    pub(crate) fleet: Fleet,
     probe: Arc<Probe>,
-    others: Vec<Child>,
-    directory: PathBuf,
-    ports: [String; 3],
+    _directory: Directory,
 }
 
 impl Trio {
     /// Starts a fresh cluster, retrying until this process is the leader.
-    pub(crate) async fn start(runtime: &Arc<dyn Runtime>, directory: &Path) -> Result<Trio> {
+    pub(crate) async fn start(runtime: &Arc<dyn Runtime>, parent: &Path) -> Result<Trio> {
+        let program = std::env::current_exe()?;
         for _ in 0..TRIES {
-            let directory = directory.join("devts");
-            let ports = three_ports()?;
-            std::fs::create_dir(&directory).map_err(|error| format!("{}: {error}", directory.display()))?;
-            let others = vec![spawn(&directory, &ports, 1)?, spawn(&directory, &ports, 2)?];
-            let store = StoreHandle::from(member(runtime, &directory.join("0"), &ports)?.await?);
-            let trio = Trio { probe: Probe::start(&store), store, others, directory, ports };
+            let directory = Directory::within(parent, "state")?;
+            let mut fleet = Fleet::new(directory.path(), MEMBERS, Logs::Inherited)?;
+            (1..MEMBERS).try_for_each(|index| fleet.start(index, &program, &[SUBCOMMAND.name]))?;
+            let store = join(Place::of(&fleet, 0)?, runtime).await?;
+            let trio = Trio { probe: Probe::start(&store), store, fleet, _directory: directory };
             trio.store.put("first", "").await?;
             let node = trio.store.node();
             let own = status(node).await.into_iter().find(|(id, _)| *id == node.id());
@@ -142,52 +140,14 @@ impl Trio {
         Err("cannot start a cluster in which this process is the leader".into())
     }
 
-    /// Returns a member's data directory. This process is member 0.
-    pub(crate) fn directory(&self, member: usize) -> PathBuf {
-        self.directory.join(member.to_string())
-    }
-
     /// Collects a report from each member.
-    pub(crate) fn reports(&mut self) -> Result<Vec<Report>> {
-        let others = self.others.iter().map(|other| Ok(other.query("")?));
-        let parse = |line: Result<String>| {
-            let numbers = line?.split(' ').map(str::parse).collect::<Result<Vec<u64>, _>>()?;
-            let [wait, rows, peak_memory] = numbers[..] else {
-                return Err("invalid report: expected three numbers".into());
-            };
-            Ok(Report { wait: Duration::from_micros(wait), rows, peak_memory })
-        };
-        std::iter::once(Ok(self.probe.report())).chain(others).map(parse).collect()
-    }
-
-    /// Kills the last member and restarts it with an empty data directory.
-    pub(crate) fn replace_disk(&mut self) -> Result {
-        self.others.pop();
-        std::fs::rename(self.directory(2), self.directory.join("lost"))?;
-        self.others.push(spawn(&self.directory, &self.ports, 2)?);
-        Ok(())
-    }
-
-    /// Kills the last member and restarts it with its data directory.
-    pub(crate) fn restart(&mut self) -> Result {
-        self.others.pop();
-        self.others.push(spawn(&self.directory, &self.ports, 2)?);
-        Ok(())
+    pub(crate) fn reports(&self) -> Result<Vec<Report>> {
+        let others = (1..MEMBERS).map(|index| query(&self.fleet[index], &()));
+        std::iter::once(Ok(self.probe.report())).chain(others).collect()
     }
 
     /// Stops all members and removes their data directories.
     pub(crate) async fn stop(self) -> Result {
-        self.store.node().stop().await?;
-        drop(self.others);
-        Ok(std::fs::remove_dir_all(self.directory)?)
+        Ok(self.store.node().stop().await?)
     }
-}
-
-fn spawn(directory: &Path, ports: &[String; 3], member: usize) -> Result<Child> {
-    let mut command = Command::new(std::env::current_exe()?);
-    command
-        .arg(SUBCOMMAND)
-        .arg(directory.join(member.to_string()))
-        .args(ports.iter().cycle().skip(member).take(3));
-    start_child(command)
 }

@@ -46,11 +46,12 @@ fn short_run_produces_all_tables_and_the_chart() {
         for row in ["2 | 16", "2 | 4096", "3 | 16", "3 | 4096"].map(|fan| format!("| {host} | {fan} |")) {
             assert_eq!(table.matches(&row).count(), 1, "{row} to several:\n{table}\n{progress}");
         }
-        assert!(table.contains(&format!("idle of 9, {host}")), "{table}");
+        let (_, idle) = table.split_once("One idle node").unwrap();
+        assert!(idle.contains(&format!("| {host} |")), "{table}");
     }
     let drawn = std::fs::read_to_string(&picture).unwrap();
     std::fs::remove_file(&picture).unwrap();
-    assert_eq!(drawn.matches("<rect").count(), 12 + 12 + 3 + 1, "{drawn}");
+    assert_eq!(drawn.matches("<rect").count(), 12 + 12 + 1, "{drawn}");
 }
 
 #[test]

@@ -40,7 +40,7 @@ fn cells<'a>(table: &'a str, name: &str) -> Vec<&'a str> {
 fn web_reports_and_plots_every_workload() {
     let (table, plot) = run("web --quick --sessions 5000 --dir DIR --svg SVG");
     let rows = table.lines().filter(|line| line.contains("**")).count();
-    assert_eq!(rows, 6 * 2 + 2 + 3 + 2, "calls with 1 and 64 tasks, memory, jobs, subscribers:\n{table}");
+    assert_eq!(rows, 1 + 3 + 2, "memory, jobs, appends with 1 and 64 tasks:\n{table}");
     assert_eq!(plot.matches("<rect").count(), rows + 1);
 }
 
@@ -85,5 +85,5 @@ fn missing_redis_server_is_reported_with_a_remedy() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_devts-bench"));
     let output = devts_harness::run(command.arg("web").env("PATH", "/nonexistent")).unwrap();
     assert!(!output.status.success());
-    assert!(String::from_utf8_lossy(&output.stderr).contains("not in PATH: install it"));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("Install it, for example with"));
 }

@@ -11,8 +11,10 @@
 //! | Delay connections | [`proxy`] |
 //! | Poll a condition | [`wait_until`], [`wait_for`] |
 //! | Store temporary files | [`Directory`] |
+//! | Plot the results of a benchmark | [`chart`] |
 //! | Run a large simulation on huge pages | [`huge_pages`] |
 
+pub mod chart;
 mod child;
 mod directory;
 mod error;

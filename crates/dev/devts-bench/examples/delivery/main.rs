@@ -14,13 +14,11 @@
 )]
 
 mod beside;
-#[path = "../../src/chart.rs"]
-mod chart;
 mod large;
 
 use beside::{BULK, RATE};
-use chart::{Panel, Scale, Series};
 use devts::Result;
+use devts_harness::chart::{self, Lines, Scale, Series};
 use large::{EMITTERS, Large};
 use std::time::Duration;
 
@@ -35,8 +33,8 @@ fn main() -> Result {
     if sizes.is_empty() {
         sizes.push(200);
     }
-    println!("| {EMITTERS} nodes emit twice per second, 1 ms links | target at 1 000 nodes | measured |");
-    println!("|---|---|---|");
+    println!("| {EMITTERS} nodes emit twice per second, 1 ms links | measured |");
+    println!("|---|---|");
     let mut measured = Vec::new();
     for size in sizes {
         let large = large::measure(size.max(LEAST))?;
@@ -52,17 +50,14 @@ fn main() -> Result {
 
 fn tell(large: &Large) {
     let nodes = large.nodes;
-    println!("| {nodes} nodes: copies of each event received per node | 1.1 | {:.3} |", large.copies);
-    println!("| {nodes} nodes: hops from an emitter to the farthest node | | {} |", large.depth);
-    println!("| {nodes} nodes: p99 latency to the last node | 30 ms | {:?} |", large.last);
+    println!("| {nodes} nodes: copies of each event received per node | {:.3} |", large.copies);
+    println!("| {nodes} nodes: hops from an emitter to the farthest node | {} |", large.depth);
+    println!("| {nodes} nodes: p99 latency to the last node | {:?} |", large.last);
     println!(
-        "| {nodes} nodes: p99 latency to the last node, with 1 % killed per minute | 250 ms | {:?} |",
+        "| {nodes} nodes: p99 latency to the last node, with 1 % killed per minute | {:?} |",
         large.last_beside_deaths
     );
-    println!(
-        "| {nodes} nodes: missed events, duplicates and gaps at surviving nodes | 0 | {} |",
-        large.wrong
-    );
+    println!("| {nodes} nodes: missed events, duplicates and gaps at surviving nodes | {} |", large.wrong);
 }
 
 fn trouble() -> Result {
@@ -70,13 +65,13 @@ fn trouble() -> Result {
     let (before, during) = beside::stuck()?;
     let change = (during.as_secs_f64() / before.as_secs_f64() - 1.0) * 100.0;
     println!(
-        "| one of five nodes stalls for a minute at {RATE} events/s: p99 latency of the others | less than 20 % more | {before:?}, then {during:?}: {change:+.0} % |"
+        "| one of five nodes stalls for a minute at {RATE} events/s: p99 latency of the others | {before:?}, then {during:?}: {change:+.0} % |"
     );
     let bulk = (BULK.0 * BULK.1) >> 20;
     eprintln!("{bulk} MiB over 1 Mbit/s");
     let (longest, took) = beside::narrow()?;
     println!(
-        "| {bulk} MiB of events over a 1 Mbit/s link: maximum latency of concurrent requests | 500 ms | {} ms, in {} minutes |",
+        "| {bulk} MiB of events over a 1 Mbit/s link: maximum latency of concurrent requests | {} ms, in {} minutes |",
         longest.as_millis(),
         took.as_secs() / 60
     );
@@ -91,7 +86,7 @@ fn picture(measured: &[Large]) -> String {
         dashed,
         points: measured.iter().map(|large| (large.nodes as f64, last(large).as_secs_f64() * 1e3)).collect(),
     };
-    let panel = Panel {
+    let panel = Lines {
         title: "Milliseconds until the last node has an event, 99 of 100 times",
         below: "nodes, with links of 1 ms",
         across: Scale::Powers,

@@ -1,12 +1,14 @@
 //! One of the three processes. It responds to each [`Order`] on stdin with one line.
 
-use super::cluster::{MEMBERS, TIMEOUT};
-use super::protocol::{Encoding, MapKind, Order, Progress, Setup};
+use super::TIMEOUT;
+use super::protocol::{Encoding, MapKind, Order, Progress};
 use super::records::{Command, Map, REPLAYS, Record, Records};
 use super::writers::Writers;
 use crate::Result;
+use crate::flags::{Flags, Subcommand};
 use crate::host::Host;
 use crate::lines::{decode, encode};
+use crate::place::Place;
 use devts::toolkit::to_cbor_unchecked;
 use devts_nodes::store::{Store, StoreHandle};
 use devts_rt::Runtime;
@@ -19,25 +21,24 @@ use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
 
 /// The subcommand that starts a member.
-pub(crate) const SUBCOMMAND: &str = "compaction-member";
+pub(crate) const SUBCOMMAND: Subcommand = Subcommand::member("compaction-member", run);
 
 /// The number of records in one command that fills the state.
 const BATCH: u64 = 250;
 const READ_RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// Runs `compaction-member SETUP`, until stdin is closed.
-pub(crate) fn run(arguments: &[String]) -> Result {
-    let setup: Setup = decode(arguments.first().ok_or("a member needs its setup")?)?;
-    Host::TokioMulti.run(async move |runtime| match setup.map {
-        MapKind::BTree => serve::<BTreeMap<String, Record>>(setup, runtime).await,
-        MapKind::Hash => serve::<HashMap<String, Record>>(setup, runtime).await,
+fn run(flags: &Flags) -> Result {
+    let map = decode(&flags.required::<String>("SETUP")?)?;
+    Host::TokioMulti.run(async move |runtime| match map {
+        MapKind::BTree => serve::<BTreeMap<String, Record>>(runtime).await,
+        MapKind::Hash => serve::<HashMap<String, Record>>(runtime).await,
     })
 }
 
-async fn serve<M: Map>(setup: Setup, runtime: Arc<dyn Runtime>) -> Result {
-    let store = Store::open(&setup.directory)?.machine::<Records<M>>();
-    let node = devts::join(setup.seed_addresses, store).expect(MEMBERS).bind(&*setup.address);
-    let store = StoreHandle::from(node.timeout(TIMEOUT).runtime(runtime).await?);
+async fn serve<M: Map>(runtime: Arc<dyn Runtime>) -> Result {
+    let place = Place::from_env()?;
+    let store = Store::open(&place.directory)?.machine::<Records<M>>();
+    let store = StoreHandle::from(place.join(store, &runtime).timeout(TIMEOUT).await?);
     let mut member = Member { store, writers: Writers::default() };
     while let Some(line) = spawn_blocking(|| std::io::stdin().lines().next()).await? {
         let response = member.execute(decode(&line?)?).await?;

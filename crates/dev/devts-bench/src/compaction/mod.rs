@@ -5,7 +5,6 @@
 //! `/proc`, so the benchmark needs Linux. The members use only the API of devts 0.1.5, so that a build
 //! against that release can serve as the baseline.
 
-mod cluster;
 mod cpu;
 mod disk_space;
 pub(crate) mod member;
@@ -16,18 +15,22 @@ mod report;
 mod writers;
 
 use crate::Result;
-use crate::flags::Flags;
+use crate::flags::{Flags, Subcommand};
+use devts_harness::Directory;
 use phases::Scenario;
 use protocol::MapKind;
 use std::num::{NonZeroU32, NonZeroU64};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The subcommand for this benchmark.
-pub(crate) const SUBCOMMAND: &str = "compaction";
+pub(crate) const SUBCOMMAND: Subcommand =
+    Subcommand { name: "compaction", arguments: "DIRECTORY", help: HELP, run };
+
+/// The timeout for each response, and for each wait for the members.
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 const HELP: &str = "\
-devts-bench compaction DIRECTORY: updates a large map of structs, with 1024 writes in flight
+updates a large map of structs, with 1024 writes in flight
 
 --mb N,N         the encoded sizes of the state, in MB [default: 50,500]
 --maps NAME,NAME the types of the map [default: btree,hash]
@@ -36,11 +39,8 @@ devts-bench compaction DIRECTORY: updates a large map of structs, with 1024 writ
                    0: measure for exactly --seconds, as soon as the state is filled
 --baseline PATH  also measure the members of this build of devts-bench";
 
-/// Runs `compaction DIRECTORY [OPTION..]`.
-pub(crate) fn run(arguments: &[String]) -> Result {
-    let parent = arguments.first().filter(|first| !first.starts_with('-'));
-    let Some(flags) = Flags::parse(&arguments[usize::from(parent.is_some())..], HELP)? else { return Ok(()) };
-    let parent = Path::new(parent.ok_or("compaction requires a directory, see --help")?);
+fn run(flags: &Flags) -> Result {
+    let parent: PathBuf = flags.required("DIRECTORY")?;
     let sizes: Vec<NonZeroU32> = flags.list("--mb", "50,500")?;
     let maps: Vec<MapKind> = flags.list("--maps", "btree,hash")?;
     let min_duration = Duration::from_secs(flags.get("--seconds")?.map_or(40, NonZeroU64::get));
@@ -51,28 +51,24 @@ pub(crate) fn run(arguments: &[String]) -> Result {
         return Err("cannot measure compactions on this system, because that needs Linux's /proc".into());
     }
 
-    std::fs::create_dir_all(parent)?;
-    // The links in `/proc` show canonical paths.
-    let directory = parent.canonicalize()?.join("devts");
     for megabytes in sizes {
         for &map in &maps {
             let scenario = Scenario { megabytes: megabytes.get().into(), map, min_duration, min_compactions };
-            compare(&scenario, &builds, &directory)?;
+            compare(&scenario, &builds, &parent)?;
         }
     }
     Ok(())
 }
 
 /// Runs a scenario with each build, and prints their figures side by side.
-fn compare(scenario: &Scenario, builds: &[(&str, PathBuf)], directory: &Path) -> Result {
+fn compare(scenario: &Scenario, builds: &[(&str, PathBuf)], parent: &Path) -> Result {
     let title = format!("{} MB in a `{}`", scenario.megabytes, scenario.map.type_name());
     let mut columns = Vec::new();
     for (build, program) in builds {
         eprintln!("{title}, {build}");
-        std::fs::create_dir(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
-        let figures = scenario.measure(program, directory);
-        std::fs::remove_dir_all(directory)?;
-        columns.push((*build, figures?));
+        let directory = Directory::within(parent, "compaction")?;
+        // The links in `/proc` show canonical paths.
+        columns.push((*build, scenario.measure(program, &directory.path().canonicalize()?)?));
     }
     report::print(&title, &columns);
     Ok(())

@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
-use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -32,15 +31,6 @@ impl FromStr for MapKind {
             _ => Err("expected btree or hash"),
         }
     }
-}
-
-/// The argument of a member's process.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Setup {
-    pub(super) map: MapKind,
-    pub(super) directory: PathBuf,
-    pub(super) seed_addresses: String,
-    pub(super) address: String,
 }
 
 /// A request to a member. The response is `()`, unless the variant names another.

@@ -1,8 +1,8 @@
 //! The figures of a run, and their table.
 
-use super::cluster::MEMBERS;
 use super::cpu::CpuTime;
 use super::protocol::{Encoding, Progress};
+use crate::place::MEMBERS;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

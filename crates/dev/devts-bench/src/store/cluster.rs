@@ -3,12 +3,10 @@
 use super::member;
 use super::protocol::{LEADS, Load, Sample, Setup, Side, WRITE};
 use crate::Result;
-use crate::lines::{decode, encode};
-use crate::process::start_child;
-use devts_harness::{Child, free_port, proxy};
-use std::net::{Ipv4Addr, SocketAddr};
+use crate::lines::{encode, query};
+use crate::place::MEMBERS;
+use devts_harness::{Fleet, Logs, proxy};
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 /// Lets the background work of the previous load complete.
@@ -31,7 +29,7 @@ pub(super) struct Delays {
 
 pub(super) struct Cluster {
     pub(super) side: Side,
-    members: Vec<Child>,
+    fleet: Fleet,
 }
 
 impl Cluster {
@@ -40,23 +38,19 @@ impl Cluster {
         directory: &Path,
         Delays { fsync, round_trip }: Delays,
     ) -> Result<Cluster> {
-        let addresses = [free_address()?, free_address()?, free_address()?];
-        let spawn = |(index, address): (usize, SocketAddr)| {
-            let mut bound = address;
-            if !round_trip.is_zero() {
-                bound = free_address()?;
-                proxy::listen(address, bound, round_trip / 2)?;
+        let directory = directory.join(format!("{}-{fsync:?}-{round_trip:?}", side.name()));
+        let mut fleet = Fleet::new(&directory, MEMBERS, Logs::Inherited)?;
+        if !round_trip.is_zero() {
+            for index in 0..MEMBERS {
+                proxy::listen(fleet.address(index), fleet.bind_behind_proxy(index)?, round_trip / 2)?;
             }
-            let directory = directory.join(bound.port().to_string());
-            let addresses = addresses.map(|address| address.to_string()).into();
-            let setup = Setup { side, index, directory, addresses, bound, fsync };
-            let mut command = Command::new(std::env::current_exe()?);
-            command.args([member::SUBCOMMAND, &encode(&setup)]);
-            start_child(command)
-        };
-        let members = addresses.into_iter().enumerate().map(spawn).collect::<Result<Vec<_>>>()?;
-        members[0].query(encode(&WARM_UP))?;
-        Ok(Cluster { side, members })
+        }
+        fleet.start_all(
+            std::env::current_exe()?,
+            &[member::SUBCOMMAND.name, &encode(&Setup { side, fsync })],
+        )?;
+        query::<Sample>(&fleet[0], &WARM_UP)?;
+        Ok(Cluster { side, fleet })
     }
 
     pub(super) fn run(&self, load: Load, place: Place) -> Result<Sample> {
@@ -67,27 +61,23 @@ impl Cluster {
     pub(super) fn run_beside(&self, load: Load, place: Place, other: Option<Load>) -> Result<Sample> {
         std::thread::sleep(PAUSE);
         let leader = self.leader()?;
-        let at = |place: Place| &self.members[(leader + place as usize) % self.members.len()];
+        let at = |place: Place| &self.fleet[(leader + place as usize) % MEMBERS];
         if let Some(other) = other {
             at(Place::OtherFollower).send(encode(&other));
         }
-        let sample = at(place).query(encode(&load))?;
+        let sample = query(at(place), &load)?;
         if other.is_some() {
             at(Place::OtherFollower).stdout().next_line()?;
         }
-        decode(&sample)
+        Ok(sample)
     }
 
     fn leader(&self) -> Result<usize> {
-        for (index, member) in self.members.iter().enumerate() {
-            if member.query(LEADS)?.parse()? {
+        for index in 0..MEMBERS {
+            if self.fleet[index].query(LEADS)?.parse()? {
                 return Ok(index);
             }
         }
         Err(format!("the side `{}` has lost its leader", self.side.name()).into())
     }
-}
-
-fn free_address() -> Result<SocketAddr> {
-    Ok((Ipv4Addr::LOCALHOST, free_port()?).into())
 }

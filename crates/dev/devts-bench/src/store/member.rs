@@ -5,11 +5,13 @@ use super::machines::{Count, MARKING_BYTES, NoEngine};
 use super::protocol::{Call, LEADS, Load, Sample, Setup, Side, Waiters};
 use super::waiting::Waiting;
 use crate::Result;
+use crate::flags::{Flags, Subcommand};
 use crate::host::Host;
-use crate::lines::{decode, encode};
-use crate::meter::Meter;
+use crate::lines::{self, decode};
+use crate::meter;
+use crate::place::Place;
 use crate::stress::member::disk::with_fsyncs_of;
-use devts_nodes::store::{Machine, OnDisk, Store, StoreHandle, status};
+use devts_nodes::store::{OnDisk, Store, StoreHandle, status};
 use devts_rt::Runtime;
 use std::hint::black_box;
 use std::ops::Range;
@@ -18,7 +20,7 @@ use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
 
 /// The subcommand that starts a member.
-pub(crate) const SUBCOMMAND: &str = "store-side";
+pub(crate) const SUBCOMMAND: Subcommand = Subcommand::member("store-side", run);
 
 /// How long a load runs.
 const TIME: Duration = Duration::from_millis(1500);
@@ -36,18 +38,14 @@ pub(super) enum Member {
     Map(StoreHandle),
 }
 
-/// Runs `store-side SETUP`, until stdin is closed.
-pub(crate) fn run(arguments: &[String]) -> Result {
-    let setup: Setup = decode(arguments.first().ok_or("a member needs its setup")?)?;
+fn run(flags: &Flags) -> Result {
+    let setup: Setup = decode(&flags.required::<String>("SETUP")?)?;
     Host::TokioMulti.run(async move |runtime| {
         let member = Member::start(&setup, &runtime).await?;
         while let Some(line) = spawn_blocking(|| std::io::stdin().lines().next()).await? {
             match line?.trim() {
                 LEADS => println!("{}", member.leads().await),
-                load => {
-                    let sample = member.run(decode(load)?, &runtime).await?;
-                    println!("{}", encode(&sample));
-                }
+                load => lines::print(&member.run(decode(load)?, &runtime).await?),
             }
         }
         Ok(())
@@ -56,7 +54,10 @@ pub(crate) fn run(arguments: &[String]) -> Result {
 
 impl Member {
     async fn start(setup: &Setup, runtime: &Arc<dyn Runtime>) -> Result<Member> {
-        let Setup { side, index, ref directory, ref addresses, fsync, .. } = *setup;
+        let Setup { side, fsync } = *setup;
+        let place = Place::from_env()?;
+        let Place { index, ref directory, .. } = place;
+        let addresses = Vec::from_iter(place.seeds.split(',').map(String::from));
         let store = || -> Result<Store> {
             let disk = runtime.disk(directory)?;
             Ok(Store::on(if fsync.is_zero() { disk } else { with_fsyncs_of(fsync, disk) }))
@@ -66,12 +67,12 @@ impl Member {
                 Member::FloorLeader(floor::Leader::start(directory, &addresses[1..])?)
             }
             Side::Floor => floor::follow(directory, &addresses[index]).map(|()| Member::FloorFollower)?,
-            Side::Machine => Member::Machine(join(store()?.machine(), setup, runtime).await?),
+            Side::Machine => Member::Machine(place.join(store()?.machine(), runtime).await?.into()),
             Side::DiskMachine => {
                 let store = store()?.disk_machine(NoEngine::default());
-                Member::DiskMachine(join(store, setup, runtime).await?)
+                Member::DiskMachine(place.join(store, runtime).await?.into())
             }
-            Side::Map => Member::Map(join(store()?, setup, runtime).await?),
+            Side::Map => Member::Map(place.join(store()?, runtime).await?.into()),
         })
     }
 
@@ -132,7 +133,7 @@ impl Member {
     async fn run(&self, load: Load, runtime: &Arc<dyn Runtime>) -> Result<Sample> {
         let waiters = if let Load::WriterBeside(waiters) = load { waiters } else { Waiters::None };
         let waiting = Waiting::start(self, waiters).await?;
-        let meter = Meter::start();
+        let cpu_at_start = meter::cpu();
         let start = Instant::now();
         let (callers, call, gap, end) = match load {
             Load::Callers(callers, call) => (callers, call, Duration::ZERO, start + TIME),
@@ -159,7 +160,7 @@ impl Member {
             latencies.push(results.recv().await??);
         }
         let elapsed = start.elapsed();
-        let cpu_nanos = meter.read().cpu;
+        let cpu = meter::cpu() - cpu_at_start;
         let mut latencies = latencies.concat();
         latencies.sort_unstable();
         let group = f64::from(group(call));
@@ -169,7 +170,7 @@ impl Member {
             rate: calls / elapsed.as_secs_f64(),
             median_micros: micros(50),
             p99_micros: micros(99),
-            cpu_micros: cpu_nanos as f64 / 1e3 / calls,
+            cpu_micros: cpu.as_secs_f64() * 1e6 / calls,
             wake_ups: waiting.wake_ups() as f64 / calls,
         })
     }
@@ -178,13 +179,4 @@ impl Member {
 /// Returns the number of calls that are timed together.
 fn group(call: Call) -> u32 {
     if matches!(call, Call::ReadLocal | Call::ReadMutex) { LOCAL_READS } else { 1 }
-}
-
-async fn join<M: Machine>(
-    store: Store<M>,
-    setup: &Setup,
-    runtime: &Arc<dyn Runtime>,
-) -> Result<StoreHandle<M>> {
-    let node = devts::join(setup.addresses.join(","), store).expect(3).bind(setup.bound);
-    Ok(node.advertise(&*setup.addresses[setup.index]).runtime(runtime.clone()).await?.into())
 }

@@ -15,10 +15,17 @@ mod waiting;
 mod waits;
 
 use crate::Result;
-use std::path::Path;
+use crate::flags::{Flags, Subcommand};
+use devts_harness::Directory;
+use std::path::{Path, PathBuf};
 
-/// The subcommand for this benchmark.
-pub(crate) const SUBCOMMAND: &str = "store";
+pub(crate) const SUBCOMMAND: Subcommand =
+    Subcommand { name: "store", arguments: "DIRECTORY [WHAT..]", help: HELP, run };
+
+const HELP: &str = "\
+measures a three-node Store against its limits
+
+WHAT is the number of rounds [default: 5], or a part: commits, reads, waits or waiters [default: all]";
 
 const ROUNDS: usize = 5;
 
@@ -32,13 +39,12 @@ const PARTS: [(&str, Part); 4] = [
     ("waiters", waiters::measure),
 ];
 
-/// Runs `store DIRECTORY [ROUNDS] [PART..]`.
-pub(crate) fn run(arguments: &[String]) -> Result {
-    let (parent, options) = arguments.split_first().ok_or("store requires a directory, see --help")?;
+fn run(flags: &Flags) -> Result {
+    let parent: PathBuf = flags.required("DIRECTORY")?;
     let mut rounds = ROUNDS;
     let mut parts = Vec::new();
-    for option in options {
-        match (PARTS.iter().find(|(name, _)| name == option), option.parse()) {
+    for option in flags.list::<String>("WHAT", &ROUNDS.to_string())? {
+        match (PARTS.iter().find(|(name, _)| *name == option), option.parse()) {
             (Some(part), _) => parts.push(*part),
             (None, Ok(count @ 1..)) => rounds = count,
             _ => {
@@ -46,13 +52,8 @@ pub(crate) fn run(arguments: &[String]) -> Result {
             }
         }
     }
-    std::fs::create_dir_all(parent)?;
-    let directory = Path::new(parent).join("devts");
     for (_, measure) in if parts.is_empty() { PARTS.into() } else { parts } {
-        std::fs::create_dir(&directory).map_err(|error| format!("{}: {error}", directory.display()))?;
-        let measured = measure(&directory, rounds);
-        std::fs::remove_dir_all(&directory)?;
-        measured?;
+        measure(Directory::within(&parent, "store")?.path(), rounds)?;
         println!();
     }
     Ok(())

@@ -2,8 +2,6 @@
 
 use crate::rounds::Spread;
 use serde::{Deserialize, Serialize};
-use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::Duration;
 
 /// The line that asks whether the member is the leader. Any other line is a [`Load`].
@@ -36,11 +34,6 @@ impl Side {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Setup {
     pub(super) side: Side,
-    pub(super) index: usize,
-    pub(super) directory: PathBuf,
-    pub(super) addresses: Vec<String>,
-    /// Differs from the member's address if a proxy listens there.
-    pub(super) bound: SocketAddr,
     /// The shortest time of an fsync.
     pub(super) fsync: Duration,
 }

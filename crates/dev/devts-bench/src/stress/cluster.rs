@@ -1,15 +1,13 @@
 //! Starts the members of a cluster, offers them an open-loop load, and records what they report.
 
 use super::calls::{Call, Calls};
-use super::protocol::{Caller, Order, Part, Probe, Report, Role, Setup};
+use super::protocol::{Caller, Order, Part, Probe, Report, Role};
 use super::{SECOND, member};
 use crate::Result;
 use crate::lines::{decode, encode};
-use devts_harness::{Child, Directory, TIMEOUT, free_port};
-use std::net::{Ipv4Addr, SocketAddr};
+use devts_harness::{Directory, Fleet, Logs, TIMEOUT};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -26,8 +24,9 @@ pub(super) enum Route {
     Balanced,
 }
 
+/// What a member has reported.
+#[derive(Default)]
 pub(super) struct Member {
-    process: Child,
     version: Option<String>,
     /// One probe per second, with the time of its arrival.
     pub(super) probes: Vec<(Duration, Probe)>,
@@ -35,10 +34,6 @@ pub(super) struct Member {
 }
 
 impl Member {
-    pub(super) fn send(&self, order: Order) {
-        self.process.send(encode(&order));
-    }
-
     /// Returns whether the latest probe meets a condition.
     pub(super) fn is(&self, condition: impl Fn(&Probe) -> bool) -> bool {
         self.probes.last().is_some_and(|(_, probe)| condition(probe))
@@ -50,12 +45,12 @@ impl Member {
 }
 
 pub(super) struct Cluster {
-    /// Declared before the directory, so that the processes are killed before their files are removed.
     pub(super) members: Vec<Member>,
-    directory: Directory,
+    /// Declared before the directory, so that the processes are killed before their files are removed.
+    fleet: Fleet,
+    _directory: Directory,
     program: PathBuf,
     caller: Caller,
-    addresses: Vec<SocketAddr>,
     calls: Vec<Call>,
     started: Instant,
     next_probe: Duration,
@@ -65,40 +60,43 @@ impl Cluster {
     /// Starts three processes of `program`, and waits until they are ready. The member with the index
     /// `proxied` gets a link that can be throttled.
     pub(super) fn start(program: &Path, caller: Caller, proxied: Option<usize>) -> Result<Cluster> {
+        let directory = Directory::new("stress");
+        let mut fleet = Fleet::new(directory.path(), VOTERS + 1, Logs::Inherited)?; // with room for a spare
+        if let Some(index) = proxied {
+            fleet.bind_behind_proxy(index)?;
+        }
         let mut cluster = Cluster {
             members: Vec::new(),
-            directory: Directory::new("stress"),
+            fleet,
+            _directory: directory,
             program: program.into(),
             caller,
-            addresses: (0..VOTERS).map(|_| free_address()).collect::<Result<_>>()?,
             calls: Vec::new(),
             started: Instant::now(),
             next_probe: Duration::ZERO,
         };
-        for index in 0..VOTERS {
-            let advertised = cluster.addresses[index];
-            cluster.spawn(advertised, if proxied == Some(index) { free_address()? } else { advertised })?;
-        }
+        (0..VOTERS).try_for_each(|_| cluster.add_member())?;
         cluster.wait_until_ready()?;
         Ok(cluster)
     }
 
     pub(super) fn add_spare(&mut self) -> Result {
-        let address = free_address()?;
-        self.spawn(address, address)?;
+        self.add_member()?;
         self.wait_until_ready()
     }
 
-    fn spawn(&mut self, advertised: SocketAddr, bound: SocketAddr) -> Result {
-        let name = format!("member-{}", self.members.len());
-        let directory = self.directory.path().join(&name);
-        let seed_addresses = self.addresses.iter().map(SocketAddr::to_string).collect();
-        let setup = Setup { caller: self.caller, directory, seed_addresses, advertised, bound };
-        let mut command = Command::new(&self.program);
-        command.args([member::SUBCOMMAND, &encode(&setup)]);
-        let process = Child::start_with_stderr(name, &mut command, Stdio::inherit())?;
-        self.members.push(Member { process, version: None, probes: Vec::new(), roles: Vec::new() });
+    fn add_member(&mut self) -> Result {
+        self.fleet.start(
+            self.members.len(),
+            &self.program,
+            &[member::SUBCOMMAND.name, &encode(&self.caller)],
+        )?;
+        self.members.push(Member::default());
         Ok(())
+    }
+
+    pub(super) fn send(&self, index: usize, order: Order) {
+        self.fleet[index].send(encode(&order));
     }
 
     fn wait_until_ready(&mut self) -> Result {
@@ -121,7 +119,7 @@ impl Cluster {
     }
 
     pub(super) fn set_cost(&self, part: Part, cost: Duration) {
-        self.members.iter().for_each(|member| member.send(Order::SetCost(part, cost)));
+        (0..self.members.len()).for_each(|index| self.send(index, Order::SetCost(part, cost)));
     }
 
     /// Discards all but the latest probe and role of each member, so that the startup does not count.
@@ -163,7 +161,7 @@ impl Cluster {
         }
         let number = self.calls.len();
         self.calls.push(Call { started: self.now(), outcome: None, latency: Duration::ZERO });
-        self.members[eligible[number % eligible.len()]].send(Order::Call { number });
+        self.send(eligible[number % eligible.len()], Order::Call { number });
     }
 
     pub(super) fn wait_for_calls(&mut self) -> Result {
@@ -185,8 +183,8 @@ impl Cluster {
     fn tick(&mut self) -> Result {
         thread::sleep(TICK);
         let now = self.now();
-        for member in &mut self.members {
-            while let Some(line) = member.process.stdout().try_next_line() {
+        for (index, member) in self.members.iter_mut().enumerate() {
+            while let Some(line) = self.fleet[index].stdout().try_next_line() {
                 match decode(&line)? {
                     Report::Joined { version } => member.version = Some(version),
                     Report::Completed { number, outcome, latency } => {
@@ -200,17 +198,9 @@ impl Cluster {
         }
         if now >= self.next_probe {
             self.next_probe = now + SECOND;
-            for member in &mut self.members {
-                if let Some(status) = member.process.exit_status() {
-                    return Err(format!("{} has exited with {status}", member.process.name()).into());
-                }
-                member.send(Order::Probe);
-            }
+            self.fleet.check_running()?;
+            (0..self.members.len()).for_each(|index| self.send(index, Order::Probe));
         }
         Ok(())
     }
-}
-
-fn free_address() -> Result<SocketAddr> {
-    Ok((Ipv4Addr::LOCALHOST, free_port()?).into())
 }

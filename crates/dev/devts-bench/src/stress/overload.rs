@@ -4,17 +4,15 @@ use super::protocol::{Caller, Workload};
 use super::rush::{Figures, Rush};
 use super::{SECOND, seconds_or_never, side_by_side};
 use crate::Result;
-use crate::chart::{self, Panel, Scale, Series};
-use crate::flags::Flags;
-use crate::plot::COLOURS;
+use crate::flags::{Flags, Subcommand};
+use devts_harness::chart::{self, COLOURS, Lines, Scale, Series};
 use std::num::{NonZeroU8, NonZeroU32, NonZeroUsize};
 use std::path::{Path, PathBuf};
 
-/// The subcommand for this benchmark.
-pub(crate) const SUBCOMMAND: &str = "overload";
+pub(crate) const SUBCOMMAND: Subcommand = Subcommand { name: "overload", arguments: "", help: HELP, run };
 
 const HELP: &str = "\
-devts-bench overload: offers three processes more calls than they can serve
+offers three processes more calls than they can serve
 
 --workload NAME   what is slow: disk-machine, machine, read or request [default: disk-machine]
 --capacity N      calls per second that the sleeping engines allow [default: 50]
@@ -25,15 +23,13 @@ devts-bench overload: offers three processes more calls than they can serve
 --baseline PATH   also measure this build of devts-bench, as the script `against-release` does
 --svg PATH        also plot the successful calls against the offered load";
 
-/// Runs `overload [OPTION..]`.
-pub(crate) fn run(arguments: &[String]) -> Result {
-    let Some(flags) = Flags::parse(arguments, HELP)? else { return Ok(()) };
+fn run(flags: &Flags) -> Result {
     let program = std::env::current_exe()?;
     let baseline: Option<PathBuf> = flags.get("--baseline")?;
     let parallel = flags.get("--parallel")?.map_or(3, NonZeroUsize::get);
-    let mut rushes = plan(&flags, &program)?;
+    let mut rushes = plan(flags, &program)?;
     if let Some(baseline) = &baseline {
-        rushes.extend(plan(&flags, baseline)?);
+        rushes.extend(plan(flags, baseline)?);
     }
 
     println!(
@@ -99,7 +95,7 @@ fn plot(rows: &[(&Rush, Figures)]) -> String {
             });
         }
     }
-    chart::svg(&[Panel {
+    chart::svg(&[Lines {
         title: "Successful calls, as a share of the capacity",
         below: "offered load, as a multiple of the capacity",
         across: Scale::Powers,

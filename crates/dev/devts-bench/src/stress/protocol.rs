@@ -2,8 +2,6 @@
 
 use crate::Result;
 use serde::{Deserialize, Serialize};
-use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -32,23 +30,12 @@ impl FromStr for Workload {
     }
 }
 
-/// How a member makes its calls.
+/// How a member makes its calls. It is the argument of the member's process.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Caller {
     pub(super) workload: Workload,
     pub(super) command_bytes: usize,
     pub(super) attempts: u32,
-}
-
-/// The argument of a member's process.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Setup {
-    pub(super) caller: Caller,
-    pub(super) directory: PathBuf,
-    pub(super) seed_addresses: Vec<String>,
-    pub(super) advertised: SocketAddr,
-    /// If this is not the advertised address, all connections pass through a proxy.
-    pub(super) bound: SocketAddr,
 }
 
 /// A part of a member that can be slowed down.

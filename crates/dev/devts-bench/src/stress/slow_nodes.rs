@@ -4,18 +4,17 @@ use super::cluster::{Cluster, Member, Route};
 use super::protocol::{Caller, Order, Part, Probe, Workload};
 use super::{SECOND, random_below, seconds_or_never, side_by_side};
 use crate::Result;
-use crate::flags::Flags;
+use crate::flags::{Flags, Subcommand};
 use crate::others::Others;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-/// The subcommand for this benchmark.
-pub(crate) const SUBCOMMAND: &str = "slow-nodes";
+pub(crate) const SUBCOMMAND: Subcommand = Subcommand { name: "slow-nodes", arguments: "", help: HELP, run };
 
 const HELP: &str = "\
-devts-bench slow-nodes: slows down one of the three voters of a store
+slows down one of the three voters of a store
 
 --only NAME,NAME  the scenarios to run [default: leader,follower,noise]
                     leader: its fsync goes from 2 ms to each time in --fsyncs
@@ -36,9 +35,7 @@ const SMALL_COMMAND: usize = 128;
 /// Large enough that the commands make up most of the bytes on a disk or a link.
 const LARGE_COMMAND: usize = 5000;
 
-/// Runs `slow-nodes [OPTION..]`.
-pub(crate) fn run(arguments: &[String]) -> Result {
-    let Some(flags) = Flags::parse(arguments, HELP)? else { return Ok(()) };
+fn run(flags: &Flags) -> Result {
     let fsyncs: Vec<u64> = flags.list("--fsyncs", "30,200,3000")?;
     let parts: Vec<String> = flags.list("--parts", "engine,disk,link")?;
     let rate = f64::from(flags.get("--rate")?.map_or(10, NonZeroU32::get));
@@ -76,7 +73,7 @@ fn start(command_bytes: usize, proxied: Option<usize>) -> Result<Cluster> {
     cluster.wait_until("all members vote", |cluster| {
         cluster.members.iter().all(|member| member.roles.last().is_some_and(|role| role.votes))
     })?;
-    cluster.members[LEADER].send(Order::TakeLeadership);
+    cluster.send(LEADER, Order::TakeLeadership);
     cluster
         .wait_until("the first member leads", |cluster| cluster.members[LEADER].is(|probe| probe.leads))?;
     Ok(cluster)
@@ -87,7 +84,7 @@ fn slow_leader(fsync_millis: u64, rate: f64, time: Duration) -> Result<Row> {
     let route = Route::AllExcept(LEADER);
     let before = cluster.offer(rate, time.min(20 * SECOND), route)?;
     cluster.forget_probes();
-    cluster.members[LEADER].send(Order::SetCost(Part::Fsync, Duration::from_millis(fsync_millis)));
+    cluster.send(LEADER, Order::SetCost(Part::Fsync, Duration::from_millis(fsync_millis)));
     let reaction = cluster.offer(rate, 20 * SECOND, route)?;
     let after = cluster.offer(rate, time, route)?;
     cluster.wait_for_calls()?;
@@ -121,7 +118,7 @@ fn slow_follower(name: &str, rate: f64, time: Duration) -> Result<Row> {
     let mut cluster = start(LARGE_COMMAND, (part == Part::LinkByte).then_some(FOLLOWER))?;
     cluster.offer(rate, 2 * SECOND, Route::Balanced)?;
     cluster.forget_probes();
-    cluster.members[FOLLOWER].send(Order::SetCost(part, cost));
+    cluster.send(FOLLOWER, Order::SetCost(part, cost));
     let reaction = cluster.offer(rate, 30 * SECOND, Route::Balanced)?;
     let after = cluster.offer(rate, time, Route::Balanced)?;
     cluster.wait_for_calls()?;
@@ -154,7 +151,7 @@ fn noise(spinners: usize, rate: f64, time: Duration) -> Result<Row> {
     while cluster.now() < period.end {
         let spike = Duration::from_millis(20 + random_below(500));
         let fsync = if random_below(5) == 0 { spike } else { NORMAL_FSYNC };
-        cluster.members[LEADER].send(Order::SetCost(Part::Fsync, fsync));
+        cluster.send(LEADER, Order::SetCost(Part::Fsync, fsync));
         cluster.offer(rate, SECOND / 10, Route::Balanced)?;
     }
     let busy_cores = cpu.read(&[]);

@@ -5,78 +5,103 @@
 //! checks its results on both sides.
 
 mod client;
-mod cluster;
-pub(crate) mod http;
+mod http;
 mod instances;
 mod jobs;
-mod options;
-mod plot;
-mod rate_limit;
+mod memory;
 mod report;
-pub(crate) mod restart;
+mod restart;
 mod rounds;
 mod server;
-pub(crate) mod service;
-mod sessions;
-pub(crate) mod streams;
-mod subscribers;
-pub(crate) mod traffic;
-
-pub(crate) use cluster::{MEMBER_SUBCOMMAND, run_member};
+mod service;
+mod streams;
+mod traffic;
 
 use crate::Result;
-use options::{Options, Workload};
+use crate::flags::{Flags, Subcommand};
+use devts_harness::Directory;
 use report::Report;
-use server::Scratch;
+use std::num::NonZeroU64;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-/// The subcommand for this benchmark.
-pub(crate) const SUBCOMMAND: &str = "web";
+pub(crate) const SUBCOMMANDS: &[Subcommand] = &[
+    http::SUBCOMMAND,
+    restart::SUBCOMMAND,
+    traffic::SUBCOMMAND,
+    Subcommand { name: "web", arguments: "", help: HELP, run },
+    service::SUBCOMMAND,
+    jobs::MEMBER,
+    memory::MEMBER,
+    streams::MEMBER,
+];
 
 const HELP: &str = "\
-devts-bench web: compares three devts processes with Redis, on loopback. It needs redis-server in PATH
+compares single nodes with Redis, without HTTP
+
+It needs redis-server in PATH.
 
 --quick         run three short rounds per workload instead of five longer ones
---sessions N    number of sessions [default: 200000]
---only A,B      run only these workloads: sliding, read, touch, login, memory, rate-limit, queue, streams,
-                subscribers
+--sessions N    number of sessions for `memory` [default: 200000]
+--only A,B      run only these workloads [default: memory,queue,streams]
 --dir PATH      where to keep the data of queues and streams. Choose a real disk [default: the temporary directory]
 --svg PATH      also plot the ratios";
 
-/// Runs `web [OPTIONS]`.
-pub(crate) fn run(arguments: &[String]) -> Result {
-    let Some(options) = Options::parse(arguments, HELP, 200_000)? else { return Ok(()) };
+/// The options that `http`, `restart` and `web` have in common.
+struct Options {
+    quick: bool,
+    sessions: u64,
+    /// A new directory for all data.
+    scratch: Directory,
+    svg: Option<PathBuf>,
+}
+
+impl Options {
+    fn read(flags: &Flags, default_sessions: u64) -> Result<Options> {
+        Ok(Options {
+            quick: flags.has("--quick"),
+            sessions: flags.get("--sessions")?.map_or(default_sessions, NonZeroU64::get),
+            svg: flags.get("--svg")?,
+            scratch: Directory::within(&flags.get("--dir")?.unwrap_or_else(std::env::temp_dir), "web")?,
+        })
+    }
+
+    fn scratch(&self) -> &Path {
+        self.scratch.path()
+    }
+
+    /// Returns how often `web` measures each side of a workload.
+    fn rounds(&self) -> u64 {
+        if self.quick { 3 } else { 5 }
+    }
+}
+
+fn run(flags: &Flags) -> Result {
+    let options = Options::read(flags, 200_000)?;
+    let workloads = flags.list("--only", "memory,queue,streams")?;
     let start = Instant::now();
     println!("{} sessions, {}\n", options.sessions, server::version()?);
-    let scratch = Scratch::create(&options.directory)?;
     let mut report = Report::default();
-    let measured = devts_tokio::block_on(measure(&options, &scratch, &mut report))?;
+    let measured = devts_tokio::block_on(measure(&workloads, &options, &mut report))?;
     // The workloads that completed are worth printing even if a later one failed.
     print!("{report}");
     measured?;
     if let Some(path) = &options.svg {
-        std::fs::write(path, plot::svg(&report.rows))?;
+        std::fs::write(path, report::plot(&report.rows))?;
     }
     eprintln!("measured in {:.0} s", start.elapsed().as_secs_f64());
     Ok(())
 }
 
-/// Each group of workloads starts and stops its own processes, so that it cannot disturb the next group.
-async fn measure(options: &Options, scratch: &Scratch, report: &mut Report) -> Result {
-    if sessions::WORKLOADS.into_iter().any(|workload| options.runs(workload)) {
-        sessions::measure(options, scratch, report).await?;
-    }
-    if options.runs(Workload::RateLimit) {
-        rate_limit::measure(options, scratch, report).await?;
-    }
-    if options.runs(Workload::Queue) {
-        jobs::measure(options, scratch, report).await?;
-    }
-    if options.runs(Workload::Streams) {
-        streams::measure(options, scratch, report).await?;
-    }
-    if options.runs(Workload::Subscribers) {
-        subscribers::measure(options, report).await?;
+/// Each workload starts and stops its own processes, so that it cannot disturb the next one.
+async fn measure(workloads: &[String], options: &Options, report: &mut Report) -> Result {
+    for workload in workloads {
+        match workload.as_str() {
+            "memory" => memory::measure(options, report).await?,
+            "queue" => jobs::measure(options, report).await?,
+            "streams" => streams::measure(options, report).await?,
+            _ => return Err(format!("unknown workload {workload}, see --help").into()),
+        }
     }
     Ok(())
 }

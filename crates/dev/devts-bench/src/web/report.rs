@@ -2,6 +2,7 @@
 
 use crate::rounds::Spread;
 use crate::table::thousands;
+use devts_harness::chart::{self, Better, Ratios};
 use std::fmt;
 
 /// What a row measures.
@@ -66,6 +67,19 @@ impl Row {
     pub(super) fn median(&self, side: fn(&Pair) -> f64) -> String {
         self.unit.format(Spread::of(self.pairs.iter().map(side)).median)
     }
+}
+
+/// Draws the ratios of the rows, with a chart for each unit.
+pub(super) fn plot(rows: &[Row]) -> String {
+    let bars = |unit| {
+        let rows = rows.iter().filter(move |row| row.unit == unit);
+        rows.map(|row| row.ratio().bar(row.workload.clone(), row.baseline))
+    };
+    chart::svg(&[
+        Ratios::new("Throughput", Better::Higher, bars(Unit::PerSecond)),
+        Ratios::new("Latency", Better::Lower, bars(Unit::Microseconds)),
+        Ratios::new("Memory", Better::Lower, bars(Unit::Bytes)),
+    ])
 }
 
 /// The results of a run.

@@ -1,6 +1,6 @@
 //! Measures devts and its baseline alternately, each with tasks that make one call at a time.
 
-use super::options::Options;
+use super::Options;
 use super::report::{Pair, Report, Row, Unit};
 use crate::Result;
 use std::time::{Duration, Instant};
@@ -13,22 +13,12 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// One side of a workload. Each task has its own value.
 pub(super) trait Caller: Clone + Send + Sync + 'static {
-    /// Makes one call and checks its result. `number` is unique among the calls of a row.
-    fn call(&mut self, number: u64) -> impl Future<Output = Result> + Send;
+    /// Makes one call and checks its result.
+    fn call(&mut self) -> impl Future<Output = Result> + Send;
 
     /// Returns the caller for one task.
     async fn for_task(&self) -> Result<Self> {
         Ok(self.clone())
-    }
-
-    /// Runs before the clock starts, for a round whose calls are numbered from `first`.
-    async fn prepare(&self, _first: u64, _round_time: Duration) -> Result {
-        Ok(())
-    }
-
-    /// Waits for the work that the calls have left in the background. This counts as part of the round.
-    async fn drain(&self) -> Result {
-        Ok(())
     }
 }
 
@@ -40,14 +30,14 @@ pub(super) async fn compare(
     devts: impl Caller,
     (baseline_name, baseline): (&'static str, impl Caller),
 ) -> Result {
+    let round_time = Duration::from_millis(if options.quick { 200 } else { 1_500 });
     for tasks in TASKS {
         let plural = if tasks == 1 { "" } else { "s" };
         let mut row = Row::new(format!("{workload}, {tasks} task{plural}"), baseline_name, Unit::PerSecond);
-        for round in 0..options.rounds() {
-            let first = round << 32;
+        for _ in 0..options.rounds() {
             row.push(Pair {
-                devts: rate(&devts, tasks, first, options.round_time()).await?,
-                baseline: rate(&baseline, tasks, first, options.round_time()).await?,
+                devts: rate(&devts, tasks, round_time).await?,
+                baseline: rate(&baseline, tasks, round_time).await?,
             });
         }
         report.rows.push(row);
@@ -56,19 +46,18 @@ pub(super) async fn compare(
 }
 
 /// Runs one round, and returns the calls per second.
-async fn rate(caller: &impl Caller, tasks: u64, first: u64, round_time: Duration) -> Result<f64> {
+async fn rate(caller: &impl Caller, tasks: u64, round_time: Duration) -> Result<f64> {
     let mut callers = Vec::new();
     for _ in 0..tasks {
         callers.push(caller.for_task().await?);
     }
-    caller.prepare(first, round_time).await?;
     let start = Instant::now();
     let mut running = JoinSet::new();
-    for (task, mut caller) in (0..).zip(callers) {
+    for mut caller in callers {
         running.spawn(async move {
             let mut calls = 0;
             while start.elapsed() < round_time {
-                caller.call(first + task + calls * tasks).await?;
+                caller.call().await?;
                 calls += 1;
                 // A call that never waits would otherwise starve the other tasks, including those of the
                 // node.
@@ -78,7 +67,6 @@ async fn rate(caller: &impl Caller, tasks: u64, first: u64, round_time: Duration
         });
     }
     let calls: u64 = join(running).await?.into_iter().sum();
-    caller.drain().await?;
     Ok(calls as f64 / start.elapsed().as_secs_f64())
 }
 

@@ -1,11 +1,10 @@
 //! Starts Redis servers on loopback, with their files in a scratch directory.
 
 use crate::Result;
-use crate::process::{start_child, three_ports};
-use devts_harness::{Child, free_port};
+use devts_harness::{Directory, Fleet, Logs};
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, Pipeline};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -27,85 +26,59 @@ pub(super) fn version() -> Result<String> {
     Ok(format!("Redis {}", version.unwrap_or("of an unknown version")))
 }
 
-/// A new directory that is removed on drop.
-#[derive(Debug)]
-pub(super) struct Scratch(PathBuf);
-
-impl Scratch {
-    pub(super) fn create(parent: &Path) -> Result<Scratch> {
-        let path = parent.join(format!("devts-bench-web-{}", std::process::id()));
-        let created = std::fs::create_dir_all(parent).and_then(|()| std::fs::create_dir(&path));
-        created.map_err(|error| format!("cannot create {}: {error}", path.display()))?;
-        Ok(Scratch(path))
-    }
-
-    pub(super) fn path(&self, name: &str) -> PathBuf {
-        self.0.join(name)
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        if let Err(error) = std::fs::remove_dir_all(&self.0) {
-            eprintln!("cannot remove {}: {error}", self.0.display());
-        }
-    }
-}
-
 /// A primary and its replicas, which are killed on drop.
 #[derive(Debug)]
 pub(super) struct Redis {
     pub(super) client: Client,
     /// The URL of the primary.
     pub(super) url: String,
-    primary: Child,
-    replicas: Vec<Child>,
+    fleet: Fleet,
+    _directory: Directory,
 }
 
 impl Redis {
     /// Starts a single server without persistence.
-    pub(super) fn single(scratch: &Scratch) -> Result<Redis> {
-        Redis::primary(scratch, &free_port()?.to_string(), &[])
+    pub(super) fn single(scratch: &Path) -> Result<Redis> {
+        Redis::start(scratch, 0, &[])
     }
 
     /// Starts a primary and two replicas with these settings, and waits until both replicas are in sync.
-    pub(super) async fn replicated(scratch: &Scratch, settings: &[&str]) -> Result<Redis> {
-        let [port, replica_ports @ ..] = three_ports()?;
-        let mut redis = Redis::primary(scratch, &port, settings)?;
-        let settings = [settings, &["--replicaof", "127.0.0.1", &port]].concat();
-        for port in replica_ports {
-            redis.replicas.push(spawn(scratch, &port, &settings)?);
-        }
+    pub(super) async fn replicated(scratch: &Path, settings: &[&str]) -> Result<Redis> {
+        let redis = Redis::start(scratch, 2, settings)?;
         let mut connection = connect(&redis.client).await?;
         replicate(redis::pipe().set("barrier", "").ignore(), 2, &mut connection).await?;
         Ok(redis)
     }
 
-    fn primary(scratch: &Scratch, port: &str, settings: &[&str]) -> Result<Redis> {
-        let primary = spawn(scratch, port, settings)?;
-        let url = format!("redis://127.0.0.1:{port}");
-        Ok(Redis { client: Client::open(url.as_str())?, url, primary, replicas: Vec::new() })
+    fn start(scratch: &Path, replicas: usize, settings: &[&str]) -> Result<Redis> {
+        let directory = Directory::within(scratch, "redis")?;
+        let mut fleet = Fleet::new(directory.path(), 1 + replicas, Logs::Inherited)?;
+        let primary = fleet.address(0).port().to_string();
+        start_server(&mut fleet, 0, settings)?;
+        let settings = [settings, &["--replicaof", "127.0.0.1", &primary]].concat();
+        (1..=replicas).try_for_each(|index| start_server(&mut fleet, index, &settings))?;
+        let url = format!("redis://{}", fleet.address(0));
+        Ok(Redis { client: Client::open(url.as_str())?, url, fleet, _directory: directory })
     }
 
     /// Returns the process id of the primary.
     pub(super) fn id(&self) -> u32 {
-        self.primary.id()
-    }
-
-    pub(super) fn replicas(&self) -> usize {
-        self.replicas.len()
+        self.fleet[0].id()
     }
 }
 
-fn spawn(scratch: &Scratch, port: &str, settings: &[&str]) -> Result<Child> {
-    let directory = scratch.path(&format!("redis-{port}"));
-    std::fs::create_dir(&directory)?;
-    let mut command = Command::new(PROGRAM);
-    command.args(["--bind", "127.0.0.1", "--port", port, "--save", "", "--repl-diskless-sync-delay", "0"]);
-    command.arg("--dir").arg(directory).args(settings);
-    let server = start_child(command)?;
-    server.stdout().skip_to("Ready to accept connections")?;
-    Ok(server)
+fn start_server(fleet: &mut Fleet, index: usize, settings: &[&str]) -> Result {
+    let data = fleet.data(index);
+    std::fs::create_dir(&data)?;
+    let port = fleet.address(index).port().to_string();
+    let place = ["--bind", "127.0.0.1", "--port", &port, "--dir", &data.to_string_lossy()];
+    fleet.start(
+        index,
+        PROGRAM,
+        &[&place, &["--save", "", "--repl-diskless-sync-delay", "0"][..], settings].concat(),
+    )?;
+    fleet[index].stdout().skip_to("Ready to accept connections")?;
+    Ok(())
 }
 
 /// Opens a connection. Its clones share one socket, on which concurrent commands are pipelined.

@@ -9,11 +9,13 @@ mod engines;
 mod link;
 mod service;
 
-use super::protocol::{Order, Probe, Report, Setup};
+use super::protocol::{Caller, Order, Probe, Report};
 use crate::Result;
+use crate::flags::{Flags, Subcommand};
 use crate::host::Host;
-use crate::lines::{decode, encode};
-use crate::process::peak_memory;
+use crate::lines::{self, decode};
+use crate::meter::peak_memory;
+use crate::place::Place;
 use devts::Process;
 use devts_rt::Runtime;
 use service::Service;
@@ -21,23 +23,23 @@ use std::sync::Arc;
 use std::time::Instant;
 
 /// The subcommand that starts a member.
-pub(crate) const SUBCOMMAND: &str = "stress-member";
+pub(crate) const SUBCOMMAND: Subcommand = Subcommand::member("stress-member", run);
 
 struct Member {
-    setup: Setup,
+    caller: Caller,
     runtime: Arc<dyn Runtime>,
     process: Process,
     service: Service,
 }
 
-/// Runs `stress-member SETUP`, until stdin is closed.
-pub(crate) fn run(arguments: &[String]) -> Result {
-    let setup: Setup = decode(arguments.first().ok_or("a member needs its setup")?)?;
+fn run(flags: &Flags) -> Result {
+    let caller: Caller = decode(&flags.required::<String>("SETUP")?)?;
     Host::TokioMulti.run(async move |runtime| {
-        let process = Process::new(setup.seed_addresses.join(",")).with_runtime(runtime.clone());
-        let service = Service::start(&process, &setup, &runtime).await?;
-        report(Report::Joined { version: env!("CARGO_PKG_VERSION").into() });
-        let member = Arc::new(Member { setup, runtime, process, service });
+        let place = Place::from_env()?;
+        let process = Process::new(&*place.seeds).with_runtime(runtime.clone());
+        let service = Service::start(&process, caller.workload, &place, &runtime).await?;
+        lines::print(&Report::Joined { version: env!("CARGO_PKG_VERSION").into() });
+        let member = Arc::new(Member { caller, runtime, process, service });
         // On a thread of its own, a call's clock starts on time even while the executor is blocked.
         tokio::task::spawn_blocking(move || {
             for line in std::io::stdin().lines() {
@@ -55,8 +57,8 @@ impl Member {
         let runtime = self.runtime.clone();
         match order {
             Order::Call { number } => runtime.spawn(Box::pin(async move {
-                let outcome = self.service.call(self.setup.caller).await;
-                report(Report::Completed { number, outcome, latency: received.elapsed() });
+                let outcome = self.service.call(self.caller).await;
+                lines::print(&Report::Completed { number, outcome, latency: received.elapsed() });
             })),
             Order::Probe => runtime.spawn(Box::pin(async move { self.probe().await })),
             Order::SetCost(part, cost) => costs::set(part, cost),
@@ -67,19 +69,15 @@ impl Member {
     }
 
     async fn probe(&self) {
-        report(Report::Probed(Probe {
+        lines::print(&Report::Probed(Probe {
             can_serve: self.process.can_serve().is_ok(),
             is_ready: self.process.ready().is_ok(),
             leads: self.service.leads(),
             time_per_call: engines::time_per_call(),
-            peak_memory: peak_memory().unwrap_or_default(),
+            peak_memory: peak_memory(std::process::id()).unwrap_or_default(),
         }));
         if let Some(role) = self.service.role().await {
-            report(Report::Role(role));
+            lines::print(&Report::Role(role));
         }
     }
-}
-
-fn report(report: Report) {
-    println!("{}", encode(&report));
 }

@@ -4,8 +4,9 @@ use super::disk::SlowDisk;
 use super::engines::{SlowEngine, SlowHandler, SlowMachine, Work, work};
 use super::link::SlowLink;
 use crate::Result;
+use crate::place::Place;
 use crate::stress::cluster::VOTERS;
-use crate::stress::protocol::{Caller, Outcome, Role, Setup, Workload};
+use crate::stress::protocol::{Caller, Outcome, Role, Workload};
 use crate::stress::{SECOND, random_below};
 use devts::{Builder, Node, NodeHandle, NodeId, Process, RequestError};
 use devts_nodes::store::{OnDisk, Store, StoreError, StoreHandle, status};
@@ -24,25 +25,26 @@ pub(super) enum Service {
 impl Service {
     pub(super) async fn start(
         process: &Process,
-        setup: &Setup,
+        workload: Workload,
+        place: &Place,
         runtime: &Arc<dyn Runtime>,
     ) -> Result<Service> {
-        let store = Store::on(Arc::new(SlowDisk(runtime.disk(&setup.directory)?)));
-        Ok(match setup.caller.workload {
+        let store = Store::on(Arc::new(SlowDisk(runtime.disk(&place.directory)?)));
+        Ok(match workload {
             Workload::DiskMachine => {
                 let node = process.join(store.disk_machine(SlowEngine::default()));
-                Service::DiskMachine(configure(node, setup, runtime)?.await?.into())
+                Service::DiskMachine(configure(node, place, runtime)?.await?.into())
             }
             Workload::Machine => {
                 let node = process.join(store.machine::<SlowMachine>());
-                Service::Machine(configure(node, setup, runtime)?.await?.into())
+                Service::Machine(configure(node, place, runtime)?.await?.into())
             }
             Workload::Read => {
                 let node = process.join(store.machine::<SlowMachine>());
-                Service::Read(configure(node, setup, runtime)?.await?.into())
+                Service::Read(configure(node, place, runtime)?.await?.into())
             }
             Workload::Request => {
-                Service::Request(configure(process.join(SlowHandler), setup, runtime)?.await?)
+                Service::Request(configure(process.join(SlowHandler), place, runtime)?.await?)
             }
         })
     }
@@ -109,13 +111,13 @@ impl Service {
     }
 }
 
-fn configure<N: Node>(node: Builder<N>, setup: &Setup, runtime: &Arc<dyn Runtime>) -> Result<Builder<N>> {
-    let node = node.expect(VOTERS).bind(&*setup.bound.to_string());
-    if setup.advertised == setup.bound {
+fn configure<N: Node>(node: Builder<N>, place: &Place, runtime: &Arc<dyn Runtime>) -> Result<Builder<N>> {
+    let node = node.expect(VOTERS).bind(&*place.bound.to_string());
+    if place.advertised == place.bound {
         return Ok(node);
     }
-    let link = SlowLink::new(runtime.transport(), setup.advertised, setup.bound)?;
-    Ok(node.advertise(setup.advertised).transport(link))
+    let link = SlowLink::new(runtime.transport(), place.advertised, place.bound)?;
+    Ok(node.advertise(place.advertised).transport(link))
 }
 
 /// Returns the member with the next higher id, or else the lowest, so that all get the same load.

@@ -4,12 +4,12 @@ mod routes;
 mod side;
 mod wrk;
 
-use super::instances::{self, INSTANCES, Instance};
-use super::options::Options;
-use super::plot;
-use super::report::{Pair, Row, Unit};
-use super::server::{self, Redis, Scratch};
+use super::Options;
+use super::instances::{INSTANCES, Instances};
+use super::report::{self, Pair, Row, Unit};
+use super::server::{self, Redis};
 use crate::Result;
+use crate::flags::{Flags, Subcommand};
 use crate::meter::memory_of;
 use crate::rounds::Spread;
 use routes::{ROUTES, Route};
@@ -17,12 +17,12 @@ use side::{CONNECTIONS, Side};
 use std::time::Instant;
 use wrk::Wrk;
 
-/// The subcommand for this benchmark.
-pub(crate) const SUBCOMMAND: &str = "http";
+pub(crate) const SUBCOMMAND: Subcommand = Subcommand { name: "http", arguments: "", help: HELP, run };
 
 const HELP: &str = "\
-devts-bench http: compares an axum service on `Services` with the same service on Redis, in three
-processes each. It needs redis-server and wrk in PATH, and takes seven minutes
+compares an axum service on `Services` with the same service on Redis
+
+Each side has three processes. It needs redis-server and wrk in PATH, and takes seven minutes.
 
 --quick         run one short round per route instead of five
 --sessions N    number of sessions that are used repeatedly [default: 3000]
@@ -31,21 +31,19 @@ processes each. It needs redis-server and wrk in PATH, and takes seven minutes
 
 const BASELINE: &str = "Redis";
 
-/// Runs `http [OPTIONS]`.
-pub(crate) fn run(arguments: &[String]) -> Result {
-    let Some(options) = Options::parse(arguments, HELP, 3_000)? else { return Ok(()) };
+fn run(flags: &Flags) -> Result {
+    let options = Options::read(flags, 3_000)?;
     if options.sessions < INSTANCES as u64 {
         return Err(format!("invalid --sessions: each of the {INSTANCES} instances needs a session").into());
     }
     let start = Instant::now();
     let version = server::version()?;
-    let scratch = Scratch::create(&options.directory)?;
-    let wrk = Wrk::prepare(&scratch)?;
+    let wrk = Wrk::prepare(options.scratch())?;
     let settings = ["--appendonly", "yes", "--appendfsync", "everysec"];
-    let redis = devts_tokio::block_on(Redis::replicated(&scratch, &settings))??;
+    let redis = devts_tokio::block_on(Redis::replicated(options.scratch(), &settings))??;
     eprintln!("starting the instances, and creating {} sessions on each side", options.sessions);
-    let on_devts = instances::on_devts(&scratch, None)?;
-    let on_redis = instances::on_redis(&redis.url)?;
+    let on_devts = Instances::on_devts(options.scratch(), None)?;
+    let on_redis = Instances::on_redis(options.scratch(), &redis.url)?;
     let idle_on_devts = largest_memory(&on_devts)?;
     let idle_on_redis = largest_memory(&on_redis)?;
     let mut devts = Side::fill(on_devts, options.sessions)?;
@@ -66,7 +64,7 @@ pub(crate) fn run(arguments: &[String]) -> Result {
         rows.extend([results.rate, results.latency]);
     }
     if let Some(path) = &options.svg {
-        std::fs::write(path, plot::svg(&rows))?;
+        std::fs::write(path, report::plot(&rows))?;
     }
     eprintln!("measured in {:.0} s", start.elapsed().as_secs_f64());
     Ok(())
@@ -119,7 +117,7 @@ fn print_row(Results { rate, loaded_p99, latency }: &Results) {
 }
 
 /// Returns the resident memory of the largest instance, in MiB.
-fn largest_memory(instances: &[Instance]) -> Result<u64> {
-    let sizes = instances.iter().map(|instance| Ok(memory_of(instance.process.id())?.0));
+fn largest_memory(instances: &Instances) -> Result<u64> {
+    let sizes = instances.process_ids().map(|process| Ok(memory_of(process)?.0));
     Ok(sizes.collect::<Result<Vec<u64>>>()?.into_iter().max().unwrap_or_default() >> 20)
 }

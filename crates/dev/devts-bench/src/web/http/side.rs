@@ -3,7 +3,7 @@
 use super::routes::{Route, Visitors};
 use super::wrk::{Cookies, Load, Measured, Wrk};
 use crate::Result;
-use crate::web::instances::{self, INSTANCES, Instance};
+use crate::web::instances::{INSTANCES, Instances};
 use std::time::Duration;
 
 /// The connections to each instance when the throughput is measured.
@@ -15,7 +15,7 @@ const SETTLING: Duration = Duration::from_secs(1);
 
 /// The instances of one side, and for each instance the cookies that its requests carry.
 pub(super) struct Side {
-    instances: Vec<Instance>,
+    instances: Instances,
     active: Vec<Vec<String>>,
     /// The sessions of returning visitors that no request has used yet.
     returning: Vec<Vec<String>>,
@@ -32,7 +32,7 @@ pub(super) struct Loaded {
 }
 
 impl Side {
-    pub(super) fn fill(instances: Vec<Instance>, sessions: u64) -> Result<Side> {
+    pub(super) fn fill(instances: Instances, sessions: u64) -> Result<Side> {
         let active = create_sessions(&instances, sessions, Duration::ZERO)?;
         Ok(Side { instances, active, returning: vec![Vec::new(); INSTANCES], top_rate: 0.0 })
     }
@@ -61,7 +61,7 @@ impl Side {
             self.top_up(count, seconds)?;
         }
         let load = |index: usize| Load {
-            port: self.instances[index].port,
+            port: self.instances.ports[index],
             path: route.path,
             cookies: match route.visitors {
                 Visitors::New => Cookies::None,
@@ -96,8 +96,8 @@ impl Side {
 
 /// Returns the cookies for each instance. Without sticky sessions, an instance mostly serves sessions that it
 /// has not created.
-fn create_sessions(instances: &[Instance], count: u64, idle: Duration) -> Result<Vec<Vec<String>>> {
-    let mut shares = instances::fill(instances, count, idle)?;
+fn create_sessions(instances: &Instances, count: u64, idle: Duration) -> Result<Vec<Vec<String>>> {
+    let mut shares = instances.fill(count, idle)?;
     shares.rotate_left(1);
     Ok(shares)
 }

@@ -1,11 +1,9 @@
 //! Runs the load generator wrk, and reads its results.
 
 use crate::Result;
-use crate::process::start_child;
-use crate::web::server::Scratch;
 use devts_harness::Child;
-use std::path::PathBuf;
-use std::process::Command;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 const PROGRAM: &str = "wrk";
 
@@ -74,10 +72,10 @@ pub(super) struct Measured {
 }
 
 impl Wrk {
-    pub(super) fn prepare(scratch: &Scratch) -> Result<Wrk> {
+    pub(super) fn prepare(scratch: &Path) -> Result<Wrk> {
         devts_harness::run(Command::new(PROGRAM).arg("--version"))
             .map_err(|error| format!("{error}. Install it, for example with `apt install {PROGRAM}`"))?;
-        let script = scratch.path("requests.lua");
+        let script = scratch.join("requests.lua");
         std::fs::write(&script, SCRIPT)?;
         Ok(Wrk { script })
     }
@@ -87,7 +85,8 @@ impl Wrk {
         let loads: Vec<_> = loads.collect();
         // All files are written first, so that the processes start together.
         let commands = loads.iter().map(|load| self.command(load)).collect::<Result<Vec<_>>>()?;
-        let processes = commands.into_iter().map(start_child).collect::<Result<Vec<_>>>()?;
+        let start = |mut command| Child::start_with_stderr(PROGRAM, &mut command, Stdio::inherit());
+        let processes = commands.into_iter().map(start).collect::<Result<Vec<_>, _>>()?;
         loads.iter().zip(processes).map(|(load, process)| finish(load, process)).collect()
     }
 

@@ -4,22 +4,22 @@
 mod balancer;
 mod users;
 
-use super::instances::{self, INSTANCES, Instance, POLL_INTERVAL, TIMEOUT};
-use super::options::Options;
-use super::server::Scratch;
+use super::Options;
+use super::instances::{INSTANCES, Instances, POLL_INTERVAL, TIMEOUT};
 use crate::Result;
-use crate::meter::status_bytes;
+use crate::flags::{Flags, Subcommand};
+use crate::meter::{peak_memory, reset_peak_memory};
 use crate::table::thousands;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 use users::{Tally, Users};
 
-/// The subcommand for this benchmark.
-pub(crate) const SUBCOMMAND: &str = "restart";
+pub(crate) const SUBCOMMAND: Subcommand = Subcommand { name: "restart", arguments: "", help: HELP, run };
 
 const HELP: &str = "\
-devts-bench restart: restarts three instances of an axum service one after another, under load. They have a
-cluster key and data directories. The command fails if a request fails
+restarts three instances of an axum service one after another, under load
+
+They have a cluster key and data directories. The command fails if a request fails.
 
 --sessions N    number of sessions before the load starts [default: 1000000]
 --dir PATH      where to keep the data. Choose a real disk [default: the temporary directory]";
@@ -39,28 +39,26 @@ struct Restart {
     peak_memory: u64,
 }
 
-/// Runs `restart [OPTIONS]`.
-pub(crate) fn run(arguments: &[String]) -> Result {
-    let Some(options) = Options::parse(arguments, HELP, 1_000_000)? else { return Ok(()) };
+fn run(flags: &Flags) -> Result {
+    let options = Options::read(flags, 1_000_000)?;
     let start = Instant::now();
-    let scratch = Scratch::create(&options.directory)?;
     eprintln!("starting the instances, and creating {} sessions", options.sessions);
-    let mut instances = instances::on_devts(&scratch, Some(options.sessions + SPARE_CAPACITY))?;
-    let cookies = instances::fill(&instances, options.sessions, Duration::ZERO)?.concat();
+    let mut instances = Instances::on_devts(options.scratch(), Some(options.sessions + SPARE_CAPACITY))?;
+    let cookies = instances.fill(options.sessions, Duration::ZERO)?.concat();
     println!("{} sessions, with a cluster key and data directories\n", options.sessions);
     println!(
         "| Phase | Requests | Failed | Longest read | Longest write | Stop | Time to ready | Peak memory |"
     );
     println!("|---|---:|---:|---:|---:|---:|---:|---:|");
 
-    let users = Users::start(instances.iter().map(|instance| instance.port), cookies)?;
+    let users = Users::start(instances.ports.iter().copied(), cookies)?;
     let mut failed = 0;
     for restarted in std::iter::once(None).chain((0..INSTANCES).map(Some)) {
-        instances.iter().try_for_each(reset_peak_memory)?;
+        instances.process_ids().try_for_each(reset_peak_memory)?;
         let phase =
             restarted.map_or("No restart".into(), |index| format!("Restart of instance {}", index + 1));
         eprintln!("measuring: {phase}");
-        let restart = restarted.map(|index| restart(&mut instances[index])).transpose()?;
+        let restart = restarted.map(|index| restart(&mut instances, index)).transpose()?;
         sleep(SETTLE);
         let tally = users.take_tally();
         failed += tally.failed;
@@ -72,32 +70,31 @@ pub(crate) fn run(arguments: &[String]) -> Result {
     if failed > 0 { Err(format!("{failed} requests have failed").into()) } else { Ok(()) }
 }
 
-fn restart(instance: &mut Instance) -> Result<Restart> {
+fn restart(instances: &mut Instances, index: usize) -> Result<Restart> {
+    let process = &mut instances.fleet[index];
     let signalled = Instant::now();
-    instance.process.signal("TERM")?;
+    process.signal("TERM")?;
     let mut peak = 0;
-    while !instance.has_exited()? {
+    while process.exit_status().is_none() {
         if signalled.elapsed() > TIMEOUT {
             return Err(format!("an instance has not exited within {TIMEOUT:?} of SIGTERM").into());
         }
         // The status of a process that is exiting no longer lists its memory.
-        peak = peak_memory(instance).unwrap_or(peak);
+        peak = peak_memory(process.id()).unwrap_or(peak);
         sleep(POLL_INTERVAL);
     }
     let stop = signalled.elapsed();
+    process.wait_for_success()?;
     let started = Instant::now();
-    instance.start_again()?;
-    instance.wait_until_ready()?;
+    instances.fleet.restart(index)?;
+    instances.wait_until_ready(index)?;
     Ok(Restart { stop, start: started.elapsed(), peak_memory: peak })
 }
 
-fn print_row(phase: &str, tally: &Tally, restart: Option<&Restart>, instances: &[Instance]) -> Result {
+fn print_row(phase: &str, tally: &Tally, restart: Option<&Restart>, instances: &Instances) -> Result {
     let mut peak = restart.map_or(0, |restart| restart.peak_memory);
-    for instance in instances {
-        let memory = peak_memory(instance);
-        peak = peak.max(
-            memory.map_err(|error| format!("the instance on port {} has exited: {error}", instance.port))?,
-        );
+    for process in instances.process_ids() {
+        peak = peak.max(peak_memory(process).map_err(|error| format!("an instance has exited: {error}"))?);
     }
     let milliseconds = |time: Duration| thousands(time.as_secs_f64() * 1e3);
     let seconds =
@@ -113,16 +110,4 @@ fn print_row(phase: &str, tally: &Tally, restart: Option<&Restart>, instances: &
         thousands((peak >> 20) as f64),
     );
     Ok(())
-}
-
-/// Returns the highest resident memory of an instance since [`reset_peak_memory`], in bytes.
-fn peak_memory(instance: &Instance) -> Result<u64> {
-    status_bytes(instance.process.id(), "VmHWM:")
-}
-
-fn reset_peak_memory(instance: &Instance) -> Result {
-    let path = format!("/proc/{}/clear_refs", instance.process.id());
-    // Linux resets the peak when this file receives the command 5.
-    std::fs::write(&path, "5")
-        .map_err(|error| format!("cannot reset the peak memory in {path}: {error}").into())
 }

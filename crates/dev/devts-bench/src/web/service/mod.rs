@@ -4,9 +4,9 @@
 mod redis_store;
 
 use super::server::connect;
-use super::sessions::TTL;
 use crate::Result;
 use crate::child::end_with_parent;
+use crate::flags::{Flags, Subcommand};
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
@@ -27,15 +27,17 @@ use tower_sessions::session::{Id, Record};
 use tower_sessions::{Expiry, Session, SessionManagerLayer, SessionStore, session_store};
 
 /// The subcommand that starts an instance.
-pub(crate) const SUBCOMMAND: &str = "service";
+pub(crate) const SUBCOMMAND: Subcommand = Subcommand::member("service", run);
 
 /// The variable with the address to serve HTTP on.
 pub(super) const HTTP_ADDRESS: &str = "HTTP_ADDRESS";
-/// The variable that selects Redis instead of devts.
-pub(super) const REDIS_URL: &str = "REDIS_URL";
+/// The variable that selects Redis instead of devts. Its name is unusual, so that no instance inherits the URL
+/// of the user's own server.
+pub(super) const REDIS_URL: &str = "BENCH_REDIS_URL";
 /// The variable with the number of sessions that must fit, if the default capacity is too small.
-pub(super) const SESSION_CAPACITY: &str = "SESSION_CAPACITY";
+pub(super) const SESSION_CAPACITY: &str = "BENCH_SESSION_CAPACITY";
 
+pub(super) const TTL: Duration = Duration::from_secs(30 * 60);
 /// The requests per user and period. No benchmark reaches it.
 const LIMIT: u32 = 1_000_000;
 const PERIOD: Duration = Duration::from_secs(60);
@@ -57,7 +59,7 @@ enum Limiter {
 }
 
 /// Runs an instance with the settings in the environment, until it receives SIGTERM.
-pub(crate) fn run() -> Result {
+fn run(_: &Flags) -> Result {
     end_with_parent()?;
     devts_tokio::block_on(async {
         let listener = TcpListener::bind(std::env::var(HTTP_ADDRESS)?).await?;

@@ -2,35 +2,35 @@
 
 mod metered;
 
-use super::options::Options;
 use super::service::new_session;
 use crate::Result;
-use crate::chart::{self, Panel, Scale, Series};
-use crate::plot::COLOURS;
+use crate::flags::{Flags, Subcommand};
 use crate::table::thousands;
 use devts::Node;
 use devts::sim::{Settings, SimCluster, World, host::Mode};
+use devts_harness::chart::{self, COLOURS, Lines, Scale, Series};
 use devts_nodes::Services;
 use devts_nodes::sessions::SessionStore;
 use futures_util::future::{join, try_join_all};
 use metered::{Meter, Metered, Sent};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tower_sessions::SessionStore as _;
 use tower_sessions::session::Id;
 
-/// The subcommand for this benchmark.
-pub(crate) const SUBCOMMAND: &str = "traffic";
+pub(crate) const SUBCOMMAND: Subcommand = Subcommand { name: "traffic", arguments: "", help: HELP, run };
 
 const HELP: &str = "\
-devts-bench traffic: counts the bytes per login and the gossip of simulated instances. Each runs `Services` and one
-more node, with simulated disks and without encryption
+counts the bytes per login and the gossip of simulated instances
+
+Each runs `Services` and one more node, with simulated disks and without encryption.
 
 --instances N,N the sizes of the clusters [default: 3,9,16,17,30,60]
 --svg PATH      also plot the results";
 
 /// 16 instances of four nodes are the largest full mesh.
-const SIZES: [usize; 6] = [3, 9, 16, 17, 30, 60];
+const SIZES: &str = "3,9,16,17,30,60";
 const LOGINS_PER_SECOND: u32 = 100;
 const LOGINS: u32 = 900;
 /// The length of the idle window and of the window with logins, so that both contain the same heartbeats. It
@@ -75,11 +75,9 @@ impl Measured {
     }
 }
 
-/// Runs `traffic [OPTIONS]`.
-pub(crate) fn run(arguments: &[String]) -> Result {
-    let Some(options) = Options::parse(arguments, HELP, 0)? else { return Ok(()) };
-    let sizes = options.instances.unwrap_or(SIZES.into());
-    if sizes.contains(&1) {
+fn run(flags: &Flags) -> Result {
+    let sizes: Vec<usize> = flags.list("--instances", SIZES)?;
+    if sizes.iter().any(|size| *size < 2) {
         return Err("invalid --instances: a single instance replicates nothing, so start at 2".into());
     }
     let start = Instant::now();
@@ -101,7 +99,7 @@ pub(crate) fn run(arguments: &[String]) -> Result {
         );
         results.push(measured);
     }
-    if let Some(path) = &options.svg {
+    if let Some(path) = flags.get::<PathBuf>("--svg")? {
         std::fs::write(path, plot(&results))?;
     }
     eprintln!("measured in {:.0} s", start.elapsed().as_secs_f64());
@@ -176,7 +174,7 @@ fn plot(results: &[Measured]) -> String {
             .map(|measured| (measured.instances as f64, value(measured).max(0.0)))
             .collect(),
     };
-    let panel = |title, up, series| Panel { title, below: "instances", across: Scale::Linear, up, series };
+    let panel = |title, up, series| Lines { title, below: "instances", across: Scale::Linear, up, series };
     let logins = vec![
         line("without gossip", false, Measured::without_gossip),
         line("with gossip", true, Measured::with_gossip),

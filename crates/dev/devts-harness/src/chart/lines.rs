@@ -1,8 +1,8 @@
-//! Draws line charts as SVG.
+//! Line charts.
 
+use super::Panel;
 use std::fmt::{Result, Write};
 
-const WIDTH: f64 = 760.0;
 const HEIGHT: f64 = 270.0;
 /// The bounds of a panel's plot area.
 const LEFT: f64 = 64.0;
@@ -14,7 +14,8 @@ const APART: f64 = 14.0;
 
 /// The scale of an axis.
 #[derive(Clone, Copy)]
-pub(crate) enum Scale {
+pub enum Scale {
+    /// Equal distances stand for equal differences.
     Linear,
     /// Logarithmic, but linear near zero.
     Powers,
@@ -44,49 +45,35 @@ impl Scale {
     }
 }
 
-/// A named series of points.
-pub(crate) struct Series {
-    pub(crate) name: String,
-    pub(crate) colour: &'static str,
-    pub(crate) dashed: bool,
-    pub(crate) points: Vec<(f64, f64)>,
+/// A line.
+pub struct Series {
+    /// The label at its end.
+    pub name: String,
+    /// A colour of CSS.
+    pub colour: &'static str,
+    /// Whether it is dashed.
+    pub dashed: bool,
+    /// The horizontal and the vertical value of each point.
+    pub points: Vec<(f64, f64)>,
 }
 
-/// A chart.
-pub(crate) struct Panel {
-    pub(crate) title: &'static str,
+/// A chart of lines.
+pub struct Lines {
+    /// The text above the chart.
+    pub title: &'static str,
     /// The label of the horizontal axis.
-    pub(crate) below: &'static str,
-    pub(crate) across: Scale,
-    pub(crate) up: Scale,
-    pub(crate) series: Vec<Series>,
+    pub below: &'static str,
+    /// The scale of the horizontal axis.
+    pub across: Scale,
+    /// The scale of the vertical axis.
+    pub up: Scale,
+    /// The lines.
+    pub series: Vec<Series>,
 }
 
-/// Renders the charts as an SVG document, stacked vertically.
-pub(crate) fn svg(panels: &[Panel]) -> String {
-    let mut out = String::new();
-    write_all(&mut out, panels).expect("writing to a string cannot fail");
-    out
-}
-
-fn write_all(out: &mut String, panels: &[Panel]) -> Result {
-    let height = HEIGHT * panels.len() as f64;
-    writeln!(
-        out,
-        r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" font-family="sans-serif" font-size="12">"#
-    )?;
-    writeln!(out, r#"<rect width="{WIDTH}" height="{height}" fill="white"/>"#)?;
-    for (index, panel) in panels.iter().enumerate() {
-        writeln!(out, r#"<g transform="translate(0 {})">"#, HEIGHT * index as f64)?;
-        panel.write(out)?;
-        writeln!(out, "</g>")?;
-    }
-    writeln!(out, "</svg>")
-}
-
-impl Panel {
-    fn points(&self) -> impl Iterator<Item = (f64, f64)> {
-        self.series.iter().flat_map(|series| series.points.iter().copied())
+impl Panel for Lines {
+    fn height(&self) -> f64 {
+        HEIGHT
     }
 
     fn write(&self, out: &mut String) -> Result {
@@ -116,6 +103,12 @@ impl Panel {
         writeln!(out, r##"<text x="{x}" y="{y}" text-anchor="middle" fill="#555">{below}</text>"##)?;
         self.series.iter().try_for_each(|series| line(out, series, &frame))?;
         self.names(out, &frame)
+    }
+}
+
+impl Lines {
+    fn points(&self) -> impl Iterator<Item = (f64, f64)> {
+        self.series.iter().flat_map(|series| series.points.iter().copied())
     }
 
     /// Labels each series at the end of its line, avoiding overlaps.
@@ -165,7 +158,7 @@ struct Frame {
 }
 
 impl Frame {
-    fn new(panel: &Panel, most: f64) -> Frame {
+    fn new(panel: &Lines, most: f64) -> Frame {
         let places = panel.points().map(|(across, _)| panel.across.place(across));
         let (from, to) = places.fold((f64::MAX, f64::MIN), |(from, to), at| (from.min(at), to.max(at)));
         Frame { across: panel.across, up: panel.up, from, to, most: panel.up.place(most) }
