@@ -94,7 +94,7 @@ fn run(words: &[String]) -> Result {
     }
     println!("{}", subcommand.usage());
     if subcommand.name == EVENTS.name {
-        println!("\nEach of these has its own --help. {} need `--features redis`.", WEB_NAMES.join(", "));
+        println!("\nEach subcommand has its own --help. Those of web services need `--features redis`.");
         for other in all.filter(|other| !other.help.is_empty()) {
             println!("{}", other.usage().lines().next().unwrap_or_default());
         }

@@ -2,15 +2,23 @@
 
 use crate::Result;
 use devts::{Builder, Node};
-use devts_harness::Fleet;
+use devts_harness::{Fleet, Logs};
 use devts_rt::Runtime;
 use std::ffi::OsString;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The number of members that found a cluster.
 pub(crate) const MEMBERS: usize = 3;
+
+/// Starts all members but the first, which the caller runs in its own process.
+pub(crate) fn start_peers(directory: &Path, arguments: &[&str]) -> Result<Fleet> {
+    let mut fleet = Fleet::new(directory, MEMBERS, Logs::Inherited)?;
+    let program = std::env::current_exe()?;
+    (1..MEMBERS).try_for_each(|index| fleet.start(index, &program, arguments))?;
+    Ok(fleet)
+}
 
 pub(crate) struct Place {
     pub(crate) index: usize,

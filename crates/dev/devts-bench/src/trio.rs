@@ -6,9 +6,9 @@ use crate::flags::{Flags, Subcommand};
 use crate::host::Host;
 use crate::lines::{self, query};
 use crate::meter::peak_memory;
-use crate::place::{MEMBERS, Place};
+use crate::place::{MEMBERS, Place, start_peers};
 use bytes::Bytes;
-use devts_harness::{Directory, Fleet, Logs};
+use devts_harness::{Directory, Fleet};
 use devts_nodes::store::{At, Machine, Store, StoreHandle, status};
 use devts_rt::Runtime;
 use serde::{Deserialize, Serialize};
@@ -122,11 +122,9 @@ pub(crate) struct Trio {
 impl Trio {
     /// Starts a fresh cluster, retrying until this process is the leader.
     pub(crate) async fn start(runtime: &Arc<dyn Runtime>, parent: &Path) -> Result<Trio> {
-        let program = std::env::current_exe()?;
         for _ in 0..TRIES {
             let directory = Directory::within(parent, "state")?;
-            let mut fleet = Fleet::new(directory.path(), MEMBERS, Logs::Inherited)?;
-            (1..MEMBERS).try_for_each(|index| fleet.start(index, &program, &[SUBCOMMAND.name]))?;
+            let fleet = start_peers(directory.path(), &[SUBCOMMAND.name])?;
             let store = join(Place::of(&fleet, 0)?, runtime).await?;
             let trio = Trio { probe: Probe::start(&store), store, fleet, _directory: directory };
             trio.store.put("first", "").await?;

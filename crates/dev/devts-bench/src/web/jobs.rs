@@ -12,10 +12,9 @@ use crate::child::end_with_parent;
 use crate::disk::count_syncs;
 use crate::flags::{Flags, Subcommand};
 use crate::host::Host;
-use crate::place::{MEMBERS, Place};
+use crate::place::{Place, start_peers};
 use async_channel::Receiver;
 use bytes::Bytes;
-use devts_harness::{Fleet, Logs};
 use devts_nodes::queue::{Queue, Queues, QueuesHandle};
 use devts_nodes::store::Store;
 use devts_rt::Runtime;
@@ -72,9 +71,7 @@ pub(super) async fn measure(options: &Options, report: &mut Report) -> Result {
 async fn compare(options: &Options, load: Load, jobs: u64) -> Result<Row> {
     let Load { pushers, workers } = load;
     let directory = options.scratch().join(format!("queue-{pushers}-{workers}"));
-    let mut fleet = Fleet::new(&directory, MEMBERS, Logs::Inherited)?;
-    let program = std::env::current_exe()?;
-    (1..MEMBERS).try_for_each(|index| fleet.start(index, &program, &[MEMBER.name, &workers.to_string()]))?;
+    let fleet = start_peers(&directory, &[MEMBER.name, &workers.to_string()])?;
     let devts = DevtsQueue::start(Place::of(&fleet, 0)?, Arc::new(Tokio::current()?), workers).await?;
     devts.round(pushers, pushers).await?; // waits for the first election
     let redis = Redis::replicated(options.scratch(), &DURABLE).await?;

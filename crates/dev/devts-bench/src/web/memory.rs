@@ -10,8 +10,7 @@ use crate::child::end_with_parent;
 use crate::flags::{Flags, Subcommand};
 use crate::host::Host;
 use crate::meter::memory_of;
-use crate::place::{MEMBERS, Place};
-use devts_harness::{Fleet, Logs};
+use crate::place::{MEMBERS, Place, start_peers};
 use devts_nodes::{Kv, KvConfig, KvHandle, Limits};
 use devts_rt::Runtime;
 use devts_tokio::Tokio;
@@ -39,9 +38,7 @@ async fn join(place: Place, runtime: Arc<dyn Runtime>) -> Result<KvHandle> {
 }
 
 pub(super) async fn measure(options: &Options, report: &mut Report) -> Result {
-    let mut fleet = Fleet::new(&options.scratch().join("memory"), MEMBERS, Logs::Inherited)?;
-    let program = std::env::current_exe()?;
-    (1..MEMBERS).try_for_each(|index| fleet.start(index, &program, &[MEMBER.name]))?;
+    let fleet = start_peers(&options.scratch().join("memory"), &[MEMBER.name])?;
     let kv = join(Place::of(&fleet, 0)?, Arc::new(Tokio::current()?)).await?;
     let is_complete = || kv.node().view().iter().filter(|member| member.ready).count() == MEMBERS;
     let start = Instant::now();

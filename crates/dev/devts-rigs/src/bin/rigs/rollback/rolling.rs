@@ -12,7 +12,8 @@ const PROGRESS: usize = 5;
 
 /// Takes instances of the old binary to the new one, and back.
 ///
-/// The first instance of each version starts with an empty disk, so its snapshots come from the other version.
+/// The first instance of each version starts with an empty disk, so its snapshots come from the other
+/// version.
 pub(super) fn upgrade_and_roll_back(fleet: &mut Fleet, old: Version, new: Version) -> Result {
     call_everywhere(fleet, "keep-writing")?;
     let mut texts = (0_u32..).map(|number| format!("mixed-{number}"));

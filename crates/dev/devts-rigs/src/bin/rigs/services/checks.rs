@@ -46,7 +46,7 @@ impl Checks {
         self.until_ok("`devts watch`", Checks::watch_sees_every_instance)
     }
 
-    /// Repeats a check until it passes. A violation that an instance has reported, or its exit, fails at once.
+    /// Repeats a check until it passes. It fails at once if an instance reports a violation, or exits.
     fn until_ok<T>(&mut self, subject: &str, check: impl Fn(&mut Checks) -> Result<T>) -> Result<T> {
         let outcome = retry(|| {
             let result = check(self);
