@@ -4,7 +4,7 @@
 //! |---|---|
 //! | Start a process, write to it, read its output and send it signals | [`Child`] |
 //! | Start, call, stop and replace the processes of a cluster | [`Fleet`] |
-//! | Run a process to completion | [`run`] |
+//! | Run a process to completion | [`run()`] |
 //! | Find a program that cargo has built | [`example`], [`binary`] |
 //! | Reserve ports | [`free_port`], [`free_ports`] |
 //! | Send HTTP requests | [`http`] |

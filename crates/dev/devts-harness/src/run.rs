@@ -18,7 +18,7 @@ pub fn run(command: &mut Command) -> Result<Output> {
     run_with(command, b"", TIMEOUT)
 }
 
-/// Like [`run`], with `input` on stdin and another timeout.
+/// Like [`run()`], with `input` on stdin and another timeout.
 pub fn run_with(command: &mut Command, input: &[u8], timeout: Duration) -> Result<Output> {
     // The environment is left out, because it may hold keys.
     let arguments: Vec<_> = command.get_args().collect();
