@@ -1,4 +1,4 @@
-//! Starts three instances of the [service](super::service) as child processes, and fills them with sessions.
+//! Starts three instances of the [service] as child processes, and fills them with sessions.
 
 use super::client;
 use super::service::{self, HTTP_ADDRESS, REDIS_URL, SESSION_CAPACITY};
