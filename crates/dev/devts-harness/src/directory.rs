@@ -46,8 +46,11 @@ impl Directory {
 
 impl Drop for Directory {
     fn drop(&mut self) {
-        if !self.is_kept {
-            let _ = fs::remove_dir_all(&self.path);
+        if !self.is_kept
+            && let Err(error) = fs::remove_dir_all(&self.path)
+            && self.path.exists()
+        {
+            eprintln!("cannot remove {}: {error}", self.path.display());
         }
     }
 }

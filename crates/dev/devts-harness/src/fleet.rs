@@ -13,8 +13,13 @@ use std::{env, io};
 
 /// The first instances, up to this number, are the seeds of all.
 const SEEDS: usize = 3;
-/// The only `DEVTS_*` variables that instances inherit. Others could connect them to the user's own cluster.
-const INHERITED: [&str; 2] = ["DEVTS_RUNTIME", "DEVTS_HOST"];
+
+/// Returns whether instances inherit a variable. Most `DEVTS_*` ones could connect them to the user's own
+/// cluster, and `FLEET_*` ones are for what the owner of a fleet passes to its instances.
+fn is_inherited(name: &str) -> bool {
+    let is_reserved = name.starts_with("DEVTS_") || name.starts_with("FLEET_");
+    !is_reserved || ["DEVTS_RUNTIME", "DEVTS_HOST"].contains(&name)
+}
 
 /// Numbered instances. Each has an address and a data directory, and runs at most one process, which
 /// `fleet[index]` returns. Dropping the fleet kills the processes, and leaves their files.
@@ -138,7 +143,7 @@ impl Fleet {
         let (program, arguments) = instance.command.as_ref().expect("the instance was started before");
         let mut command = Command::new(program);
         let names = env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-        for name in names.filter(|name| name.starts_with("DEVTS_") && !INHERITED.contains(&name.as_str())) {
+        for name in names.filter(|name| !is_inherited(name)) {
             command.env_remove(name);
         }
         command.args(arguments).envs(&instance.variables).env("FLEET_NAME", &name);

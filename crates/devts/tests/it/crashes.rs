@@ -169,7 +169,7 @@ fn slow_log_replay_does_not_time_out_the_join() {
         });
         emitted.await.unwrap().unwrap();
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
-        let node = cluster.joined_after(0, 110 * SECOND).await;
+        let node = cluster.joined_after(0, 110 * SECOND).await; // the replay takes 100 s
         assert_eq!(state(&node).await, (1000, 0));
     });
 }

@@ -23,6 +23,7 @@ use devts_harness::Directory;
 use report::Report;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
+use std::str::FromStr;
 use std::time::Instant;
 
 pub(crate) const SUBCOMMANDS: &[Subcommand] = &[
@@ -76,9 +77,29 @@ impl Options {
     }
 }
 
+#[derive(Clone, Copy, Debug)]
+enum Workload {
+    Memory,
+    Queue,
+    Streams,
+}
+
+impl FromStr for Workload {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Workload, String> {
+        match name {
+            "memory" => Ok(Workload::Memory),
+            "queue" => Ok(Workload::Queue),
+            "streams" => Ok(Workload::Streams),
+            _ => Err(format!("unknown workload {name}, see --help")),
+        }
+    }
+}
+
 fn run(flags: &Flags) -> Result {
     let options = Options::read(flags, 200_000)?;
-    let workloads = flags.list("--only", "memory,queue,streams")?;
+    let workloads: Vec<Workload> = flags.list("--only", "memory,queue,streams")?;
     let start = Instant::now();
     println!("{} sessions, {}\n", options.sessions, server::version()?);
     let mut report = Report::default();
@@ -94,13 +115,12 @@ fn run(flags: &Flags) -> Result {
 }
 
 /// Each workload starts and stops its own processes, so that it cannot disturb the next one.
-async fn measure(workloads: &[String], options: &Options, report: &mut Report) -> Result {
+async fn measure(workloads: &[Workload], options: &Options, report: &mut Report) -> Result {
     for workload in workloads {
-        match workload.as_str() {
-            "memory" => memory::measure(options, report).await?,
-            "queue" => jobs::measure(options, report).await?,
-            "streams" => streams::measure(options, report).await?,
-            _ => return Err(format!("unknown workload {workload}, see --help").into()),
+        match workload {
+            Workload::Memory => memory::measure(options, report).await?,
+            Workload::Queue => jobs::measure(options, report).await?,
+            Workload::Streams => streams::measure(options, report).await?,
         }
     }
     Ok(())

@@ -33,9 +33,9 @@ pub(crate) const SUBCOMMAND: Subcommand = Subcommand::member("service", run);
 pub(super) const HTTP_ADDRESS: &str = "HTTP_ADDRESS";
 /// The variable that selects Redis instead of devts. Its name is unusual, so that no instance inherits the
 /// URL of the user's own server.
-pub(super) const REDIS_URL: &str = "BENCH_REDIS_URL";
+pub(super) const REDIS_URL: &str = "FLEET_REDIS_URL";
 /// The variable with the number of sessions that must fit, if the default capacity is too small.
-pub(super) const SESSION_CAPACITY: &str = "BENCH_SESSION_CAPACITY";
+pub(super) const SESSION_CAPACITY: &str = "FLEET_SESSION_CAPACITY";
 
 pub(super) const TTL: Duration = Duration::from_secs(30 * 60);
 /// The requests per user and period. No benchmark reaches it.

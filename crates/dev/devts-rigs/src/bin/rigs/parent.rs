@@ -5,23 +5,41 @@ use devts::{Error, Result};
 use devts_examples::say;
 use devts_harness::{Directory, Fleet, Logs};
 use std::collections::BTreeSet;
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// The timeout for each wait for an instance, allowing for a busy machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
-const RETRY_DELAY: Duration = Duration::from_millis(100);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The number of lines that a failure shows of each log.
+const SHOWN_LINES: usize = 20;
 
-/// Runs a script with a new fleet. If it fails, the data and the logs are kept.
+/// Runs a script with a new fleet. Its data and its logs are kept unless the script succeeds.
 pub(crate) fn with_fleet<T>(name: &str, size: usize, script: impl FnOnce(Fleet) -> Result<T>) -> Result<T> {
     let mut directory = Directory::new(name);
-    let outcome = script(Fleet::new(directory.path(), size, Logs::Files)?.with_timeout(TIMEOUT));
-    if outcome.is_err() {
-        say(format_args!("the data and logs are in {}", directory.path().display()));
-        directory.keep();
+    // The script may also panic, or hang until it is killed.
+    directory.keep();
+    let path = directory.path();
+    say(format_args!("the data and logs are in {} until the check has passed", path.display()));
+    let outcome = script(Fleet::new(path, size, Logs::Files)?.with_timeout(TIMEOUT));
+    match outcome {
+        Ok(_) => fs::remove_dir_all(path)?,
+        Err(_) => show_ends_of_logs(path),
     }
     outcome
+}
+
+/// The output of a CI job is all that remains of its machine.
+fn show_ends_of_logs(directory: &Path) {
+    let paths = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
+    for path in BTreeSet::from_iter(paths.filter(|path| path.extension() == Some("log".as_ref()))) {
+        let log = fs::read_to_string(&path).unwrap_or_else(|error| format!("cannot read it: {error}"));
+        let lines = Vec::from_iter(log.lines());
+        let end = lines[lines.len().saturating_sub(SHOWN_LINES)..].join("\n");
+        say(format_args!("-- the end of {}\n{end}", path.display()));
+    }
 }
 
 /// Gives a new cluster key to all instances.

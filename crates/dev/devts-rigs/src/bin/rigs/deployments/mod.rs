@@ -14,7 +14,7 @@ mod instance;
 mod releases;
 
 use crate::Rig;
-use crate::parent::{call_everywhere, call_until_ok, require, require_writes, retry, secure, with_fleet};
+use crate::parent::{call_until_ok, require, require_writes, retry, secure, with_fleet};
 use devts::Result;
 use devts_examples::{argument, say};
 use devts_harness::Fleet;
@@ -103,7 +103,8 @@ fn stop(fleet: &mut Fleet, indexes: &[usize]) -> Result<Duration> {
 /// Checks that every instance can write to all stores and has all acknowledged writes, and that all
 /// acknowledged jobs run. Returns the number of writes and jobs.
 fn check(fleet: &mut Fleet) -> Result<usize> {
-    call_everywhere(fleet, "probe")?;
+    // All must serve in the same sweep, and not merely one after the other.
+    retry(|| Ok(fleet.running().into_iter().try_for_each(|index| fleet.call(index, "probe").map(drop))?))?;
     let expected = fleet.reports("wrote").clone();
     retry(|| {
         // A job may have run on any instance, so all must report before the first comparison.

@@ -77,6 +77,7 @@ impl Cluster {
             is_confirmed && cluster.call(SICK, "serves").is_ok()
         })?;
         let found = [self.call(SICK, "visits")?, self.call(SICK, "count")?];
+        self.fleet.check_reports(&[])?;
         let expected = [self.visits, self.commands + 1];
         require(found == expected, format!("it has {found:?} events and commands instead of {expected:?}"))
     }

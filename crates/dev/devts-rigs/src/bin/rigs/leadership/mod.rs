@@ -73,41 +73,62 @@ fn stop_writers(fleet: &mut Fleet, indexes: &[usize]) -> Result<Vec<Duration>> {
             times.push(Duration::from_micros(micros.parse()?));
         }
     }
+    fleet.check_reports(&[])?;
     Ok(times)
 }
 
+/// A store whose voters write, with the durations of their calls.
+struct WrittenStore {
+    fleet: Fleet,
+    times: Vec<Duration>,
+}
+
+impl WrittenStore {
+    fn start_writers(&mut self, indexes: &[usize]) -> Result {
+        Ok(indexes.iter().try_for_each(|index| self.fleet.call(*index, "write 1 20").map(drop))?)
+    }
+
+    fn replace(&mut self, index: usize) -> Result {
+        if VOTERS.contains(&index) {
+            self.times.extend(stop_writers(&mut self.fleet, &[index])?);
+            replace(&mut self.fleet, index)?;
+            self.start_writers(&[index])?;
+        } else if self.fleet.running().contains(&index) {
+            replace(&mut self.fleet, index)?;
+        }
+        Ok(())
+    }
+
+    /// Stops the writers, and returns the median duration of their calls.
+    fn finish(&mut self) -> Result<Duration> {
+        self.times.extend(stop_writers(&mut self.fleet, &VOTERS)?);
+        self.times.sort_unstable();
+        Ok(self.times[self.times.len() / 2])
+    }
+}
+
 /// Runs a store with distant non-voters beside one without, so that both share the processor and the disk.
-fn non_voters(without: Fleet, mut with: Fleet, replacements: usize) -> Result {
+fn non_voters(mut without: Fleet, mut with: Fleet, replacements: usize) -> Result {
     for index in DISTANT {
         with.set(index, "DEVTS_VOTE", "never");
         with.bind_behind_proxy(index)?;
     }
-    let mut stores = [(without, Vec::new()), (with, Vec::new())];
-    stores.iter_mut().try_for_each(|(fleet, _)| start(fleet))?;
-    for (fleet, _) in &mut stores {
-        VOTERS.into_iter().try_for_each(|index| fleet.call(index, "write 1 20").map(drop))?;
-    }
+    start(&mut without)?;
+    start(&mut with)?;
+    let mut without = WrittenStore { fleet: without, times: Vec::new() };
+    let mut with = WrittenStore { fleet: with, times: Vec::new() };
+    without.start_writers(&VOTERS)?;
+    with.start_writers(&VOTERS)?;
     for index in VOTERS.into_iter().chain(DISTANT).cycle().take(replacements) {
-        for (fleet, times) in &mut stores {
-            if VOTERS.contains(&index) {
-                times.extend(stop_writers(fleet, &[index])?);
-                replace(fleet, index)?;
-                fleet.call(index, "write 1 20")?;
-            } else if fleet.running().contains(&index) {
-                replace(fleet, index)?;
-            }
-        }
+        without.replace(index)?;
+        with.replace(index)?;
         sleep(PAUSE);
-        let [_, (with, _)] = &mut stores;
         for index in DISTANT {
-            require(with.call(index, "votes")? == "false", "a non-voter has a vote")?;
+            require(with.fleet.call(index, "votes")? == "false", "a non-voter has a vote")?;
         }
     }
-    for (fleet, times) in &mut stores {
-        times.extend(stop_writers(fleet, &VOTERS)?);
-        times.sort_unstable();
-    }
-    let [without, with] = stores.map(|(_, times)| times[times.len() / 2]);
+    let without = without.finish()?;
+    let with = with.finish()?;
     let ratio = with.div_duration_f64(without);
     say(format_args!(
         "non-voters: the median commit takes {with:.2?} with them and {without:.2?} without: {ratio:.2} times"
@@ -135,7 +156,7 @@ fn zones(mut fleet: Fleet, replacements: usize) -> Result {
         zone.into_iter().try_for_each(|index| restart(&mut fleet, index))?;
     }
     say(format_args!("zones: after the loss of each, writes resume in {outages:.1?}"));
-    Ok(())
+    Ok(fleet.check_reports(&[])?)
 }
 
 fn moves(fleet: &mut Fleet) -> Result {

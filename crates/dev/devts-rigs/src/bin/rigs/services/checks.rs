@@ -4,7 +4,7 @@
 //! then. So a check that fails is repeated, with new sessions and keys, until it passes as a whole.
 
 use super::program::{INSTANCES, PERMITS};
-use crate::parent::{TIMEOUT, devts_command, require, retry};
+use crate::parent::{RETRY_DELAY, TIMEOUT, devts_command, require};
 use devts::{Error, Result};
 use devts_harness::{Child, Fleet};
 use std::collections::BTreeMap;
@@ -48,15 +48,19 @@ impl Checks {
 
     /// Repeats a check until it passes. It fails at once if an instance reports a violation, or exits.
     fn until_ok<T>(&mut self, subject: &str, check: impl Fn(&mut Checks) -> Result<T>) -> Result<T> {
-        let outcome = retry(|| {
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
             let result = check(self);
-            match self.fleet.check_reports(&["accepted", "ran"]).and_then(|()| self.fleet.check_running()) {
-                Ok(()) => result.map(Ok),
-                Err(violation) => Ok(Err(violation)),
+            self.fleet.check_reports(&["accepted", "ran"])?;
+            self.fleet.check_running()?;
+            match result {
+                Ok(value) => return Ok(value),
+                Err(error) if Instant::now() > deadline => {
+                    return Err(Error::msg(format!("the check of {subject} keeps failing: {error}")));
+                }
+                Err(_) => std::thread::sleep(RETRY_DELAY),
             }
-        });
-        Ok(outcome
-            .map_err(|error| Error::msg(format!("the check of {subject} keeps failing: {error}")))??)
+        }
     }
 
     fn name(&self, index: usize) -> String {
