@@ -2,6 +2,7 @@
 
 use super::context::Cx;
 use super::health::availability::Shortfall;
+use super::health::disk_errors::DiskErrors;
 use super::health::readiness::Readiness;
 use super::host::Host;
 use super::leadership::leader_feed::LeaderFeed;
@@ -87,6 +88,7 @@ pub(super) struct Common {
     pub(super) lateness: Lateness,
     pub(super) latencies: Latencies,
     pub(super) clocks: Clocks,
+    pub(super) disk_errors: Option<DiskErrors>,
     pub(super) readiness: Readiness,
     pub(super) shortfall: Option<Shortfall>,
 }
@@ -120,6 +122,7 @@ impl Common {
             lateness: Lateness::default(),
             latencies: Latencies::default(),
             clocks: Clocks::default(),
+            disk_errors: None,
             readiness: Readiness::default(),
             shortfall: None,
         }

@@ -23,6 +23,7 @@ impl Server {
             member.review_supplies(&self.common, cx.now());
             member.persistence.review_horizon(&member.replica);
         }
+        self.review_disk_errors(cx);
         self.track_interruption(cx);
         self.review_membership(cx);
         let is_starting = !self.common.readiness.has_caught_up();

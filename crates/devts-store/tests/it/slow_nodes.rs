@@ -274,6 +274,58 @@ fn voter_whose_disk_hangs_or_is_full_loses_its_vote_to_a_spare() {
     }
 }
 
+/// Makes the next fsync fail, and then every attempt to reopen the store's files.
+fn break_disk(host: &Machine) {
+    host.disk().fail_next_sync();
+    host.disk().set_exhausted(true);
+}
+
+#[test]
+fn voter_that_cannot_reopen_its_disk_loses_its_vote_to_a_spare() {
+    for offset in [0, 1] {
+        with_hosts(5, async |world, hosts| {
+            let (nodes, leader) = start(world, &hosts[..4]).await?;
+            let broken = (leader + offset) % 3;
+            let other = (leader + 2) % 3;
+            break_disk(&hosts[broken]);
+            _ = nodes[other].store.put("key", "value").await;
+            world.sleep(5 * SECOND).await;
+            nodes[broken].assert_cannot_serve("the store's disk has failed");
+            assert_eq!(nodes[other].gauge("devts_store_failures_tolerated").await, 0);
+            assert_eq!(nodes[broken].gauge("devts_store_health").await, 2);
+            assert!(!votes(&nodes[3]).await, "the error may still pass");
+
+            world.sleep(15 * SECOND).await;
+            assert_eq!(nodes[broken].gauge("devts_store_health").await, 3);
+            assert!(votes(&nodes[3]).await);
+            world.apply(&Fault::power_off(hosts[(leader + 1 - offset) % 3].id()))?;
+            world.sleep(5 * SECOND).await;
+            nodes[other].store.apply("survived".into()).await?;
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn voter_keeps_its_vote_through_disk_errors_that_pass() {
+    with_hosts(5, async |world, hosts| {
+        let (nodes, leader) = start(world, &hosts[..4]).await?;
+        let broken = (leader + 1) % 3;
+        for _ in 0..3 {
+            break_disk(&hosts[broken]);
+            nodes[leader].store.put("key", "value").await?;
+            world.sleep(8 * SECOND).await;
+            hosts[broken].disk().set_exhausted(false);
+            world.sleep(4 * SECOND).await;
+            assert_eq!(nodes[leader].gauge("devts_store_failures_tolerated").await, 1);
+            assert_eq!(nodes[broken].gauge("devts_store_health").await, 0);
+            world.sleep(20 * SECOND).await;
+        }
+        assert!(votes(&nodes[broken]).await);
+        Ok(())
+    });
+}
+
 #[test]
 fn leader_that_only_reports_its_health_keeps_its_duties() {
     with_hosts(8, async |world, hosts| {

@@ -183,6 +183,20 @@ fn stop_beside_a_voter_whose_disk_is_full_or_hangs_fails() {
     }
 }
 
+#[test]
+fn stop_beside_a_voter_that_cannot_reopen_its_disk_fails() {
+    with_fleet(10, async |fleet| {
+        let instances = fleet.deploy(3, Settings::THREE).await;
+        let disk = instances[0].machine.disk();
+        disk.fail_next_sync();
+        disk.set_exhausted(true);
+        _ = instances[1].services.store().put("key", "value").await;
+        fleet.world.sleep(5 * SECOND).await;
+        assert_stops_fail(fleet, &instances[1..2]).await;
+        Ok(())
+    });
+}
+
 /// The new node knows only the founders as voters until it has the snapshot, so it sees no quorum.
 #[test]
 #[ignore = "slow"]

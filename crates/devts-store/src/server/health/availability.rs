@@ -180,7 +180,7 @@ impl Server {
         cx.set_gauge("devts_store_failures_tolerated", text, tolerated);
         let text = "1 if the store is less available than intended, or sees another store";
         cx.set_gauge("devts_store_degraded", text, is_degraded.into());
-        let health = member.map_or(State::Well, |member| member.health.diagnosis());
+        let health = self.diagnosis();
         let text = "1 if this replica is slow, is behind or has failed";
         cx.set_gauge("devts_store_slow", text, (health != State::Well).into());
         let text = "state of this replica: 0 if well, 1 if slow, 2 if behind, 3 if failed";

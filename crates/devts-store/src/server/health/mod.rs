@@ -4,6 +4,7 @@
 //! balancer, and [`availability`] to the operator.
 
 pub(super) mod availability;
+pub(super) mod disk_errors;
 pub(super) mod duties;
 pub(super) mod readiness;
 

@@ -14,7 +14,7 @@ mod fitness;
 mod introduction;
 mod membership;
 mod quorum;
-mod reports;
+pub(super) mod reports;
 
 use crate::raft::message::Packet;
 use crate::raft::replica::Replica;

@@ -64,6 +64,13 @@ impl Verdict {
 }
 
 impl ProgressReport {
+    fn new(disk: DiskId, progress: Progress, fitness: Fitness) -> ProgressReport {
+        let Fitness { is_abstaining, is_stalled, supply, state } = fitness;
+        let verdict = Verdict::of(state);
+        let is_behind = state == State::Behind;
+        ProgressReport { disk, progress, is_abstaining, is_stalled, supply, verdict, is_behind }
+    }
+
     fn fitness(&self) -> Fitness {
         let state = match self.verdict {
             Verdict::Healthy => State::Well,
@@ -121,6 +128,19 @@ impl Server {
             rival: known.rival.clone(),
             reinstatements: known.reinstatements,
         })
+    }
+
+    /// Reports that this node is of no use for a quorum until its disk has been reopened. The report claims
+    /// no progress, so it does not change what the peers remember.
+    pub(in crate::server) fn report_failed_disk(&self, state: State, cx: &Cx) {
+        let known = self.phase.known();
+        let is_abstaining = known.rollback.is_abstaining();
+        let fitness = Fitness { is_abstaining, is_stalled: true, supply: Supply::Ample, state };
+        for peer in known.members.nodes() {
+            let report = ProgressReport::new(known.me, Progress::default(), fitness);
+            let node = cx.handle();
+            cx.spawn(async move { _ = node.request(peer, report).timeout(INTERVAL).await });
+        }
     }
 }
 
@@ -191,7 +211,7 @@ impl Member {
     fn report_to(&mut self, peer: DiskId, is_voter: bool, common: &Common, cx: &Cx) {
         let Some(node) = self.known.members.node(peer) else { return };
         let fitness = self.own_fitness(is_voter, common, cx.now());
-        let Fitness { is_abstaining, is_stalled, supply, state } = fitness;
+        let Fitness { supply, state, .. } = fitness;
         let peers = &mut self.peers;
         let exchange = peers.exchanges.entry(peer).or_default();
         // Until the peer has said what it remembers, a newer report would be mistaken for an earlier one.
@@ -206,15 +226,7 @@ impl Member {
         }
         exchange.next_report = cx.now() + INTERVAL;
         let handle = cx.handle();
-        let report = ProgressReport {
-            disk: self.known.me,
-            progress,
-            is_abstaining,
-            is_stalled,
-            supply,
-            verdict: Verdict::of(state),
-            is_behind: state == State::Behind,
-        };
+        let report = ProgressReport::new(self.known.me, progress, fitness);
         let response = async move { handle.request(node, report).timeout(INTERVAL).await };
         self.then(cx, response, move |member, common, cx, response| {
             let Some(exchange) = member.peers.exchanges.get_mut(&peer) else { return Ok(()) };
