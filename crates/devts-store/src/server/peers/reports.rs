@@ -13,6 +13,7 @@ use crate::rules::voting::{Voter, has_lost_end_of_log, is_rolled_back};
 use crate::server::Server;
 use crate::server::common::Common;
 use crate::server::context::Cx;
+use crate::server::life_cycle::known::peers_in_view;
 use crate::server::member::Member;
 use crate::storage::progress::{OwnProgress, Progress};
 use crate::storage::record::{DiskId, Position};
@@ -136,7 +137,8 @@ impl Server {
         let known = self.phase.known();
         let is_abstaining = known.rollback.is_abstaining();
         let fitness = Fitness { is_abstaining, is_stalled: true, supply: Supply::Ample, state };
-        for peer in known.members.nodes() {
+        // A closed node ignores each `Hello`, so `known` does not learn of a peer that has returned.
+        for peer in peers_in_view(cx) {
             let report = ProgressReport::new(known.me, Progress::default(), fitness);
             let node = cx.handle();
             cx.spawn(async move { _ = node.request(peer, report).timeout(INTERVAL).await });
