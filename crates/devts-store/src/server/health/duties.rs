@@ -42,6 +42,7 @@ impl Member {
         let keeps_up = || self.health.state() < State::Behind;
         // A node that abstains may have forgotten a later term.
         let has_vote = || !self.known.rollback.is_abstaining();
+        let can_take_over = |common: &Common| has_space && keeps_up() && common.host.can_take_over(self, now);
         match duty {
             Duty::Serve(common) => {
                 has_space && keeps_up() && common.host.problem(Some(&self.replica)).is_none()
@@ -52,10 +53,8 @@ impl Member {
             Duty::KeepLeading(common) => {
                 !self.hinders_peers(common, now) && !common.host.is_broken(&self.replica, now)
             }
-            Duty::TakeOver(common) => has_space && keeps_up() && common.host.can_take_over(self, now),
-            Duty::TakeOverOnRequest(common) => {
-                has_space && self.health.state() == State::Well && common.host.can_take_over(self, now)
-            }
+            Duty::TakeOver(common) => can_take_over(common),
+            Duty::TakeOverOnRequest(common) => self.health.state() == State::Well && can_take_over(common),
             Duty::CountAsAvailable(common) => {
                 !common.is_disk_full(Some(self))
                     && keeps_up()

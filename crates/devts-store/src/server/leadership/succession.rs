@@ -181,9 +181,12 @@ impl Member {
 
     /// Returns whether this node may start an election although the leader of `term` is running.
     pub(super) fn may_succeed(&self, term: u64, common: &Common, now: Duration) -> bool {
+        self.may(Duty::TakeOver(common), now) && self.replica.term() == term && self.is_eligible_successor()
+    }
+
+    fn is_eligible_successor(&self) -> bool {
         let replica = &self.replica;
-        let is_eligible = replica.term() == term && replica.is_current() && replica.is_voter(self.known.me);
-        self.may(Duty::TakeOver(common), now) && is_eligible && !replica.is_leader() && self.may_campaign()
+        replica.is_current() && replica.is_voter(self.known.me) && !replica.is_leader() && self.may_campaign()
     }
 
     fn outcome_without_request(&self, common: &Common, cx: &Cx) -> Option<Attempt> {
@@ -196,8 +199,7 @@ impl Member {
         } else if cx.is_draining() {
             Some(Attempt::Failed(invalid::DRAINING))
         } else {
-            let is_fit = self.may(Duty::TakeOverOnRequest(common), cx.now())
-                && self.may_succeed(self.replica.term(), common, cx.now());
+            let is_fit = self.may(Duty::TakeOverOnRequest(common), cx.now()) && self.is_eligible_successor();
             (!is_fit).then_some(Attempt::Declined)
         }
     }
