@@ -203,3 +203,38 @@ fn assert_first_voter_replaces_a_killed_leader(seeds: Range<u64>) {
         });
     }
 }
+
+/// Freezes the leader once for each random seed, and returns the freezes that have cost a second election.
+fn split_votes(seeds: Range<u64>, freeze: impl Fn(u32) -> Duration) -> Vec<Duration> {
+    let mut split = Vec::new();
+    for seed in seeds {
+        let time = freeze(seed as u32);
+        with_hosts(seed, async |world, hosts| {
+            let stores = start_all::<Stock>(&hosts[..3]).await?;
+            let first = leader(&stores).await?;
+            world.sleep(SECOND + seed as u32 * 27 % 1000 * MILLISECOND).await;
+            let follower = &stores[(first + 1) % 3];
+            let term = follower.leader().unwrap().term;
+            world.apply(&Fault::pause(hosts[first].id(), time))?;
+            follower.apply(Order::Tea(1)).await?;
+            world.sleep(3 * SECOND).await;
+            split.extend((follower.leader().unwrap().term > term + 1).then_some(time));
+            Ok(())
+        });
+    }
+    split
+}
+
+/// The removal of the leader from the view ends the pre-votes of both followers at the same moment.
+#[test]
+fn frozen_leader_is_replaced_in_one_election() {
+    let split = split_votes(0..200, |seed| 2 * SECOND + seed * 140 * MILLISECOND);
+    assert!(split.len() <= 4, "{split:?}");
+}
+
+/// So does its late response.
+#[test]
+fn leader_that_thaws_during_the_pre_votes_causes_no_split_vote() {
+    let split = split_votes(0..200, |seed| SECOND + seed * 6 * MILLISECOND);
+    assert!(split.len() <= 4, "{split:?}");
+}

@@ -151,8 +151,10 @@ impl Member {
             if tally.is_leader_confirmed && member.replica.term() == term {
                 member.leadership.on_contact(term, cx.now());
             }
-            // If the leader has left meanwhile, the voters campaign in turn instead.
-            let has_leader_left = leader.is_some() && member.leader(cx.id()).is_none();
+            // If the leader has left meanwhile, the voters campaign in turn instead. Its removal ends the
+            // pre-votes of all voters at once, and before the notification that makes `member` forget it.
+            let has_leader_left = leader
+                .is_some_and(|leader| cx.view().member(leader).is_none() || member.leader(cx.id()).is_none());
             let is_current = member.leadership.heard_at() == heard_at && !has_leader_left;
             if is_current && tally.permits_campaign(&mut member.leadership.timer) {
                 member.replica.on_timeout();
