@@ -1,6 +1,7 @@
 //! [`RemoteStore::connect`]: joins a script to the cluster as a guest, for as long as it has a client.
 
-use super::route::{Replicas, Route};
+use super::replicas::Replicas;
+use super::route::Route;
 use super::{DEFAULT_TIMEOUT, RemoteStore};
 use devts::__private::ErasedFuture;
 use devts::__private::Setting;

@@ -32,6 +32,11 @@ pub(super) fn is_fault_of_node(error: &RequestError) -> bool {
     }
 }
 
+/// Returns whether the store has refused the call, because it or this replica has too much to do.
+pub(super) fn is_overload(error: &RequestError) -> bool {
+    sent_error(error) == Some(StoreError::Busy)
+}
+
 /// Returns whether the node does not know the query. During a rolling upgrade, another node may.
 pub(super) fn is_outdated(error: &RequestError) -> bool {
     sent_error(error) == Some(UNKNOWN_QUERY)

@@ -10,6 +10,7 @@ pub(crate) mod handlers;
 pub(crate) mod lead;
 pub(crate) mod machine;
 mod refusals;
+mod replicas;
 pub(crate) mod route;
 mod serving;
 
@@ -26,7 +27,8 @@ use devts::errors::{ChannelError, RequestError};
 use devts::{Cluster, NodeId};
 use download::Download;
 use handlers::{ForgetLeaseRequest, Page, ReadRequest, WatchRequest, WriteRequest};
-use route::{Effect, Replicas, Route};
+use replicas::Replicas;
+use route::{Effect, Route};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -113,8 +115,9 @@ impl RemoteStore {
     /// retried only if it was definitely not applied, so a write that is in flight when its node crashes
     /// still fails, and [may have happened](RemoteStore::may_have_happened).
     ///
-    /// If the node takes more than a second while another one leads, pending reads and all later requests
-    /// move to that leader.
+    /// If the node takes more than a second or refuses a call, the client checks the status of all nodes. It
+    /// moves to the leader if that can serve, and otherwise from a replica that is behind to one that can
+    /// serve. Pending reads and refused calls move with it. An overload of the whole store does not move it.
     ///
     /// ```no_run
     /// use devts_store::{RemoteStore, Store};

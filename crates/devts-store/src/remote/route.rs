@@ -1,25 +1,17 @@
-//! Chooses the node of the store to which a [`RemoteStore`] sends a request, and fails over to another.
+//! Sends the requests of a [`RemoteStore`] to a node of the store, and fails over to another.
 
-use super::errors::{for_caller, is_fault_of_node, is_outdated};
+use super::errors::{for_caller, is_fault_of_node, is_outdated, is_overload};
+use super::replicas::Replicas;
 use super::{ROUND_TRIP_MARGIN, RemoteStore};
-use crate::status::StatusRequest;
 use crate::support::gate::Ticket;
-use crate::support::sync::lock;
 use devts::errors::RequestError;
-use devts::{Cluster, Event, NodeId};
-use devts_proto::sorted::{SortedMap, SortedSet};
-use futures_channel::oneshot;
-use futures_util::future::{BoxFuture, Either, Shared, WeakShared, select};
-use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
+use devts::{Event, NodeId};
+use devts_proto::sorted::SortedSet;
+use futures_util::future::{Either, select};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a node may take to report its status before it is passed over.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a client whose requests get no response looks for another leader.
-const LEADER_POLL: Duration = Duration::from_secs(1);
 /// The delay before the next attempt, once no untried node is left.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -38,110 +30,6 @@ pub enum Effect {
     Read,
     /// The request may have been applied, so it must not be repeated.
     Write,
-}
-
-/// A call of [`most_suitable`].
-type Search = BoxFuture<'static, Option<(NodeId, bool)>>;
-
-/// The nodes of one store.
-#[derive(Debug)]
-pub(super) struct Replicas {
-    kind: String,
-    /// The node that is used until a request to it fails, or is slow while another node leads.
-    current: Mutex<Option<NodeId>>,
-    /// When a waiting request may next look for another leader. One does so on behalf of all.
-    next_poll: Mutex<Duration>,
-    /// The searches in progress, by their candidates.
-    searches: Mutex<SortedMap<Vec<NodeId>, WeakShared<Search>>>,
-    /// Dropping this stops the guest that was joined for this client.
-    _guest: Option<oneshot::Sender<()>>,
-}
-
-impl Replicas {
-    pub(super) fn new(kind: String, guest: Option<oneshot::Sender<()>>) -> Replicas {
-        Replicas {
-            kind,
-            current: Mutex::default(),
-            next_poll: Mutex::default(),
-            searches: Mutex::default(),
-            _guest: guest,
-        }
-    }
-
-    fn current(&self) -> MutexGuard<'_, Option<NodeId>> {
-        lock(&self.current)
-    }
-
-    fn candidates(&self, cluster: &Cluster, failed: &SortedSet<NodeId>) -> Vec<NodeId> {
-        let view = cluster.view();
-        let ready = view.iter().filter(|member| member.kind == self.kind && member.ready);
-        ready.map(|member| member.id).filter(|id| !failed.contains(id)).collect()
-    }
-
-    /// Concurrent calls share a search. Otherwise the probes of a burst would be refused as an overload.
-    fn search(&self, cluster: &Cluster, candidates: Vec<NodeId>) -> Shared<Search> {
-        let mut searches = lock(&self.searches);
-        searches.retain(|_, search| search.upgrade().is_some_and(|search| search.peek().is_none()));
-        if let Some(search) = searches.get(&candidates).and_then(WeakShared::upgrade) {
-            return search;
-        }
-        let search = most_suitable(cluster.clone(), candidates.clone()).boxed().shared();
-        searches.insert(candidates, search.downgrade().expect("the search has not been polled"));
-        search
-    }
-
-    /// Waits until the client has moved from `node` to another one, and moves it if another one leads.
-    async fn moved_from(&self, node: NodeId, cluster: &Cluster, failed: &SortedSet<NodeId>) {
-        loop {
-            cluster.sleep(LEADER_POLL).await;
-            if cluster.now() >= *lock(&self.next_poll) {
-                *lock(&self.next_poll) = cluster.now() + LEADER_POLL;
-                if let Some((leader, true)) = self.search(cluster, self.candidates(cluster, failed)).await {
-                    *self.current() = Some(leader);
-                }
-            }
-            if self.has_moved_from(node, failed) {
-                return;
-            }
-        }
-    }
-
-    fn has_moved_from(&self, node: NodeId, failed: &SortedSet<NodeId>) -> bool {
-        self.current().is_some_and(|current| current != node && !failed.contains(&current))
-    }
-
-    /// Returns the current node, or else finds one that is not among the `failed` ones.
-    async fn choose(&self, cluster: &Cluster, failed: &SortedSet<NodeId>) -> Option<NodeId> {
-        let candidates = self.candidates(cluster, failed);
-        let current = *self.current();
-        if let Some(node) = current.filter(|node| candidates.contains(node)) {
-            return Some(node);
-        }
-        let (node, _) = self.search(cluster, candidates).await?;
-        *self.current() = Some(node);
-        Some(node)
-    }
-}
-
-/// Prefers the leader, which is known to have a quorum, and then a node that has a replica. Also returns
-/// whether the node leads.
-async fn most_suitable(cluster: Cluster, candidates: Vec<NodeId>) -> Option<(NodeId, bool)> {
-    let cluster = &cluster;
-    let mut probes = FuturesUnordered::new();
-    for node in candidates {
-        probes.push(
-            async move { (node, cluster.request(node, StatusRequest {}).timeout(PROBE_TIMEOUT).await) },
-        );
-    }
-    let mut followers = Vec::new();
-    while let Some((node, status)) = probes.next().await {
-        match status {
-            Ok(status) if status.leads => return Some((node, true)),
-            Ok(status) => followers.push((status.voters > 0, status.applied, node)),
-            Err(_) => {}
-        }
-    }
-    followers.into_iter().max().map(|(_, _, node)| (node, false))
 }
 
 impl RemoteStore {
@@ -206,9 +94,17 @@ impl RemoteStore {
                 };
                 let error = match result {
                     Err(error) if is_fault_of_node(&error) || is_outdated(&error) => error,
+                    // A node that is behind refuses calls too, and those were not applied.
+                    Err(error) if is_overload(&error) => {
+                        replicas.review(&self.cluster, &failed).await;
+                        if !replicas.has_moved_from(node, &failed) {
+                            return Err(error);
+                        }
+                        error
+                    }
                     result => return result,
                 };
-                replicas.current().take_if(|current| *current == node);
+                replicas.leave(node);
                 if effect == Effect::Write && RemoteStore::may_have_happened(&error) {
                     return Err(error);
                 }
@@ -264,7 +160,7 @@ impl RemoteStore {
             Route::Kind(replicas) => replicas,
         };
         let deadline = self.cluster.now().saturating_add(self.timeout);
-        *replicas.current() = None; // the exchange cannot move later, so it must not start on a deposed leader
+        replicas.leave_current(); // the exchange cannot move later, so it must not start on a deposed leader
         loop {
             match replicas.choose(&self.cluster, &SortedSet::new()).await {
                 Some(node) => return Ok(node),

@@ -9,11 +9,12 @@ use devts::sim::{Fault, Machine};
 use devts::toolkit::to_cbor;
 use devts::{Process, Result};
 use devts_fixtures::SECOND;
-use devts_fixtures::load::Outcome;
+use devts_fixtures::load::{Outcome, offer};
 use devts_fixtures::store::hosts::with_hosts;
 use devts_fixtures::store::ledger::COSTLY;
 use devts_store::{RemoteStore, status};
 use futures_util::future::{join, join_all, try_join_all};
+use std::cell::RefCell;
 
 pub(crate) async fn connect(host: &Machine) -> Result<RemoteStore> {
     let process = Process::new("n1:4000,n2:4000,n3:4000").with_runtime(host.clone());
@@ -52,6 +53,35 @@ fn check(clients: usize, factor: u32) {
 #[test]
 fn excess_of_one_client_is_refused() {
     check(1, 2);
+}
+
+/// Each refusal names its node. The slowest replica falls behind in such a rush, and may be the leader.
+#[test]
+fn rush_neither_moves_a_client_back_and_forth_nor_multiplies_its_calls() {
+    for (factor, leader_cost) in [(2, 10), (5, 10), (2, 15)] {
+        with_hosts(1, async |world, hosts| {
+            let nodes = start(world, &hosts[..3]).await?;
+            let leader = leader(world, &nodes).await;
+            nodes[leader].set_cost(&hosts[leader], leader_cost);
+            let store = connect(&world.machine("client")).await?;
+            let refusers = RefCell::new(Vec::new());
+            let add = async |_| {
+                let result = store.apply("ledger", to_cbor(&Bytes::from(COSTLY)).unwrap().into()).await;
+                if let Err(RequestError::Busy { to }) = result {
+                    refusers.borrow_mut().push(to);
+                }
+                outcome(result)
+            };
+            let calls = offer(world, &[(factor * CAPACITY, 60)], add).await.0.len() as u64;
+            let mut refusers = refusers.into_inner();
+            refusers.dedup();
+            assert_eq!(refusers.len(), 1, "at {factor} times, with a cost of {leader_cost}: {refusers:?}");
+            let sent = store.cluster().counted().engine.calls_sent;
+            // Each second, the client asks three nodes for their status.
+            assert!(sent <= calls + 3 * 80, "{sent} requests for {calls} calls");
+            Ok(())
+        });
+    }
 }
 
 #[test]

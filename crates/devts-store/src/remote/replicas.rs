@@ -1,0 +1,172 @@
+//! Chooses the node of the store that a [`RemoteStore`](super::RemoteStore) uses.
+//!
+//! The client stays with a node until a request fails, is refused or is slow, and then lets the nodes report
+//! their status. Neither a refusal nor a delay moves it by itself, because in an overload of the whole store,
+//! every node would give it the same reason to leave.
+
+use crate::status::{Status, StatusRequest};
+use crate::support::sync::lock;
+use devts::{Cluster, NodeId};
+use devts_proto::sorted::{SortedMap, SortedSet};
+use futures_channel::oneshot;
+use futures_util::future::{BoxFuture, Shared, WeakShared};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+/// How long a node may take to report its status before it is passed over.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a client whose requests are slow or refused looks for a better node.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What a node has reported. The order of the fields makes the most suitable node the greatest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Rating {
+    can_serve: bool,
+    /// A leader is known to have a quorum, and needs no forwarding.
+    leads: bool,
+    has_replica: bool,
+    applied: u64,
+    node: NodeId,
+}
+
+impl Rating {
+    fn of(node: NodeId, status: &Status) -> Rating {
+        // An instance stays in the load balancer without a quorum, but its replica reports that problem.
+        let can_serve =
+            status.replica.as_ref().is_none_or(|replica| replica.can_serve && replica.problem.is_none());
+        Rating {
+            can_serve,
+            leads: status.leads,
+            has_replica: status.voters > 0,
+            applied: status.applied,
+            node,
+        }
+    }
+}
+
+/// A call of [`rate`].
+type Search = BoxFuture<'static, Vec<Rating>>;
+
+/// The nodes of one store.
+#[derive(Debug)]
+pub(super) struct Replicas {
+    pub(super) kind: String,
+    current: Mutex<Option<NodeId>>,
+    /// When a request may next look for a better node. One does so on behalf of all.
+    next_review: Mutex<Duration>,
+    /// The searches in progress, by their candidates.
+    searches: Mutex<SortedMap<Vec<NodeId>, WeakShared<Search>>>,
+    /// Dropping this stops the guest that was joined for this client.
+    _guest: Option<oneshot::Sender<()>>,
+}
+
+impl Replicas {
+    pub(super) fn new(kind: String, guest: Option<oneshot::Sender<()>>) -> Replicas {
+        Replicas {
+            kind,
+            current: Mutex::default(),
+            next_review: Mutex::default(),
+            searches: Mutex::default(),
+            _guest: guest,
+        }
+    }
+
+    fn current(&self) -> MutexGuard<'_, Option<NodeId>> {
+        lock(&self.current)
+    }
+
+    /// Returns the current node, or else finds one that is not among the `failed` ones.
+    pub(super) async fn choose(&self, cluster: &Cluster, failed: &SortedSet<NodeId>) -> Option<NodeId> {
+        let candidates = self.candidates(cluster, failed);
+        let current = *self.current();
+        if let Some(node) = current.filter(|node| candidates.contains(node)) {
+            return Some(node);
+        }
+        let node = self.search(cluster, candidates).await.into_iter().max()?.node;
+        *self.current() = Some(node);
+        Some(node)
+    }
+
+    /// Makes the next request choose anew, unless the client has already moved from `node`.
+    pub(super) fn leave(&self, node: NodeId) {
+        self.current().take_if(|current| *current == node);
+    }
+
+    /// Makes the next request choose anew.
+    pub(super) fn leave_current(&self) {
+        *self.current() = None;
+    }
+
+    /// Moves the client to a leader that is as suitable as any node, or away from a node that reports that it
+    /// cannot serve. Does nothing if another request has just done so.
+    pub(super) async fn review(&self, cluster: &Cluster, failed: &SortedSet<NodeId>) {
+        if cluster.now() < *lock(&self.next_review) {
+            return;
+        }
+        *lock(&self.next_review) = cluster.now() + REVIEW_INTERVAL;
+        let ratings = self.search(cluster, self.candidates(cluster, failed)).await;
+        let Some(best) = ratings.iter().max() else { return };
+        let mut current = self.current();
+        let is_current_unfit =
+            ratings.iter().any(|rating| Some(rating.node) == *current && !rating.can_serve);
+        if best.leads || (best.can_serve && is_current_unfit) {
+            *current = Some(best.node);
+        }
+    }
+
+    /// Waits until the client has moved from `node` to another one, and reviews its choice meanwhile.
+    pub(super) async fn moved_from(&self, node: NodeId, cluster: &Cluster, failed: &SortedSet<NodeId>) {
+        loop {
+            cluster.sleep(REVIEW_INTERVAL).await;
+            self.review(cluster, failed).await;
+            if self.has_moved_from(node, failed) {
+                return;
+            }
+        }
+    }
+
+    pub(super) fn has_moved_from(&self, node: NodeId, failed: &SortedSet<NodeId>) -> bool {
+        self.current().is_some_and(|current| current != node && !failed.contains(&current))
+    }
+
+    fn candidates(&self, cluster: &Cluster, failed: &SortedSet<NodeId>) -> Vec<NodeId> {
+        let view = cluster.view();
+        let ready = view.iter().filter(|member| member.kind == self.kind && member.ready);
+        ready.map(|member| member.id).filter(|id| !failed.contains(id)).collect()
+    }
+
+    /// Concurrent calls share a search. Otherwise the probes of a burst would be refused as an overload.
+    fn search(&self, cluster: &Cluster, candidates: Vec<NodeId>) -> Shared<Search> {
+        let mut searches = lock(&self.searches);
+        searches.retain(|_, search| search.upgrade().is_some_and(|search| search.peek().is_none()));
+        if let Some(search) = searches.get(&candidates).and_then(WeakShared::upgrade) {
+            return search;
+        }
+        let search = rate(cluster.clone(), candidates.clone()).boxed().shared();
+        searches.insert(candidates, search.downgrade().expect("the search has not been polled"));
+        search
+    }
+}
+
+/// Returns the ratings of the nodes that respond. A leader that can serve makes the others irrelevant.
+async fn rate(cluster: Cluster, candidates: Vec<NodeId>) -> Vec<Rating> {
+    let cluster = &cluster;
+    let mut probes = FuturesUnordered::new();
+    for node in candidates {
+        probes.push(
+            async move { (node, cluster.request(node, StatusRequest {}).timeout(PROBE_TIMEOUT).await) },
+        );
+    }
+    let mut ratings = Vec::new();
+    while let Some((node, status)) = probes.next().await {
+        let Ok(status) = status else { continue };
+        let rating = Rating::of(node, &status);
+        if rating.leads && rating.can_serve {
+            return vec![rating];
+        }
+        ratings.push(rating);
+    }
+    ratings
+}
