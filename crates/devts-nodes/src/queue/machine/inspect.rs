@@ -37,7 +37,46 @@ pub(crate) struct WorkerView {
     pub(crate) holds_jobs: bool,
 }
 
+/// How many attempts in a queue have completed, and how many have not.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Totals {
+    pub(crate) completed: u64,
+    pub(crate) failures: u64,
+}
+
+/// What a worker whose jobs fail needs to know to decide whether to leave them to others.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Competition {
+    /// For how long the first job that may start has been due.
+    pub(crate) overdue: Option<Duration>,
+    /// Whether that job is the only one that is due, and an earlier attempt of it has failed.
+    pub(crate) is_lone_retry: bool,
+    pub(crate) do_others_run_jobs: bool,
+    pub(crate) totals: Totals,
+}
+
 impl Queues {
+    pub(crate) fn competition(
+        &self,
+        queue: &str,
+        worker: u64,
+        limits: RunLimits,
+        time: Duration,
+    ) -> Competition {
+        let Some(queue) = self.queues.get(queue) else { return Competition::default() };
+        let now = queue.now(millis(time));
+        let first = queue.jobs.first_startable(limits);
+        let is_retry = first
+            .and_then(|(_, id)| queue.jobs.get(id))
+            .is_some_and(|job| job.failures > 0 || job.rejections > 0);
+        Competition {
+            overdue: first.and_then(|(due, _)| now.checked_sub(due)).map(Duration::from_millis),
+            is_lone_retry: is_retry && queue.jobs.count_waiting(now).0 == 1,
+            do_others_run_jobs: queue.holders.keys().any(|holder| *holder != worker),
+            totals: Totals { completed: queue.completed, failures: queue.failures },
+        }
+    }
+
     pub(crate) fn worker_view(&self, queue: &str, worker: u64, limits: RunLimits) -> WorkerView {
         let Some(queue) = self.queues.get(queue) else { return WorkerView::default() };
         WorkerView {

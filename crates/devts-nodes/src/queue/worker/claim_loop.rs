@@ -5,9 +5,10 @@
 
 use super::context::Context;
 use super::exchange;
-use super::handler::{self, Handler};
+use super::handler::{self, Ending, Handler};
 use super::pacing::Pacing;
 use super::round_end::is_placeholder;
+use super::yielding::{Permit, Yielding};
 use crate::queue::header::Lane;
 use crate::queue::machine::Queues;
 use crate::queue::machine::command::{ClaimedJob, Exchange, Outcome, Report, WorkerClaims};
@@ -54,11 +55,12 @@ pub(super) struct ClaimLoop {
     ///
     /// Such a job keeps running: it may be almost done, and its completion still counts.
     running: BTreeMap<JobId, Option<u64>>,
-    outcomes: FuturesUnordered<BoxFuture<'static, (JobId, Outcome)>>,
+    outcomes: FuturesUnordered<BoxFuture<'static, (JobId, Ending)>>,
     /// The outcomes that are not known to be committed. Jobs start only when this is empty, so it never has
     /// many more entries than `concurrency`.
     reports: Vec<Report>,
     pacing: Pacing,
+    yielding: Yielding,
     /// When the last successful command was sent.
     renewed: Duration,
     /// Whether a command with an unknown outcome may have claimed jobs.
@@ -83,6 +85,7 @@ impl ClaimLoop {
             outcomes: FuturesUnordered::new(),
             reports: Vec::new(),
             pacing: Pacing::default(),
+            yielding: Yielding::default(),
             renewed: Duration::ZERO,
             is_in_doubt: false,
             not_before: None,
@@ -95,8 +98,8 @@ impl ClaimLoop {
     pub(super) async fn run(mut self) {
         let mut changes = None;
         loop {
-            while let Some(Some((job, outcome))) = self.outcomes.next().now_or_never() {
-                self.ended(job, outcome);
+            while let Some(Some((job, ending))) = self.outcomes.next().now_or_never() {
+                self.ended(job, ending);
             }
             if self.context.is_draining() && self.running.is_empty() && self.has_finished_stopping() {
                 return;
@@ -166,8 +169,8 @@ impl ClaimLoop {
         let node = context.node();
         while let Some(delay) = self.pacing.report_delay(node.now()) {
             let timeout = node.sleep(delay).map(|()| None);
-            let Some((job, outcome)) = first(self.outcomes.next(), timeout).await else { return };
-            self.ended(job, outcome);
+            let Some((job, ending)) = first(self.outcomes.next(), timeout).await else { return };
+            self.ended(job, ending);
         }
     }
 
@@ -195,6 +198,10 @@ impl ClaimLoop {
                 alarm = (remaining > ALARM_LEAD).then_some(claim_at);
                 alarm.is_none().then(|| remaining.min(MAX_SLEEP))
             }
+        };
+        let claim = match claim {
+            Some(Duration::ZERO) => Some(self.yielding.permit(&self.context, self.id).await?.delay()),
+            claim => claim,
         };
         // Nothing wakes the worker when an abandoned call returns and frees its slot.
         let recheck = (self.slots() < self.concurrency).then_some(MAX_SLEEP);
@@ -238,37 +245,39 @@ impl ClaimLoop {
             }
         };
         let woken = first(first(timer, nearly_due), stop).map(|()| Ok(None));
-        if let Some((job, outcome)) = first(ending, first(change, woken)).await? {
-            self.ended(job, outcome);
+        if let Some((job, ending)) = first(ending, first(change, woken)).await? {
+            self.ended(job, ending);
         }
         Ok(())
     }
 
-    fn ended(&mut self, job: JobId, outcome: Outcome) {
+    fn ended(&mut self, job: JobId, (outcome, evidence): Ending) {
         // No claim has the index 0, so only a completion has an effect without one.
         let claim = self.running.remove(&job).flatten().unwrap_or_default();
         self.reports.push(Report { job, claim, outcome });
         self.pacing.ended(job);
+        self.yielding.ended(evidence, self.context.node().now());
         self.context.running.set_busy(!self.running.is_empty());
     }
 
     /// Returns how many claims the worker wants to hold. Jobs that have lost their claim still take a slot.
-    fn limit(&mut self) -> usize {
+    fn limit(&mut self, permit: Permit) -> usize {
         if self.guard.is_none() {
             self.guard = self.context.policy.limits.delay_stop(self.context.node());
         }
-        match self.guard.is_none() || self.context.is_draining() {
-            true => 0,
-            false => {
-                self.slots().saturating_sub(self.running.values().filter(|claim| claim.is_none()).count())
-            }
+        if self.guard.is_none() || self.context.is_draining() {
+            return 0;
         }
+        let lost = self.running.values().filter(|claim| claim.is_none()).count();
+        let permitted = self.running.len().saturating_add(permit.jobs());
+        self.slots().min(permitted).saturating_sub(lost)
     }
 
     async fn exchange(&mut self) -> Result<(), StoreError> {
         let context = self.context.clone();
         let node = context.node();
-        let limit = self.limit() as u64;
+        let permit = self.yielding.permit(&context, self.id).await?;
+        let limit = self.limit(permit) as u64;
         let exchange = Exchange {
             worker: self.id,
             node: node.id().get(),
@@ -289,6 +298,7 @@ impl ClaimLoop {
         self.is_in_doubt = false;
         let is_renewal = !self.running.is_empty() && sent >= self.renewed + RENEWAL;
         self.renewed = sent;
+        self.yielding.exchanged(permit, &self.reports, node.now());
         let has_reported = !std::mem::take(&mut self.reports).is_empty();
         let started = self.reconcile(held);
         if !has_reported && !is_renewal && started.is_empty() {
@@ -351,8 +361,8 @@ impl ClaimLoop {
         self.running.insert(id, Some(job.claim));
         context.running.set_busy(true);
         // A task that dies must use up an attempt, or its job would repeat forever without backoff.
-        let died = context.policy.failed(&job, "its task ended without an outcome".into());
-        self.outcomes.push(Box::pin(receiver.map(move |outcome| (id, outcome.unwrap_or(died)))));
+        let died = handler::failure(&context, &job, "its task ended without an outcome".into());
+        self.outcomes.push(Box::pin(receiver.map(move |ending| (id, ending.unwrap_or(died)))));
         self.context
             .node()
             .spawn(async move { _ = sender.send(handler::run(&context, &job, &parent, future).await) });

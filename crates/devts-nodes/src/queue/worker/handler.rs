@@ -4,6 +4,7 @@ use super::context::Context;
 use super::policy::{failed_permanently, undecodable};
 use super::postpone::postpone;
 use super::running::Watched;
+use super::yielding::Evidence;
 use crate::queue::idempotency::IdempotencyKey;
 use crate::queue::machine::command::{ClaimedJob, Outcome};
 use crate::queue::parent::Parent;
@@ -46,33 +47,46 @@ pub(super) fn prepare(handler: &mut Handler, job: &ClaimedJob) -> JobFuture {
     }
 }
 
+/// How an attempt has ended, for its job and for its worker.
+pub(super) type Ending = (Outcome, Evidence);
+
+pub(super) fn failure(context: &Context, job: &ClaimedJob, cause: String) -> Ending {
+    (context.policy.failed(job, cause), evidence_of_failure(job))
+}
+
+fn evidence_of_failure(job: &ClaimedJob) -> Evidence {
+    Evidence::Failure { is_first_attempt: job.failures == 0 && job.rejections == 0 }
+}
+
 /// Runs the attempt to its end, and logs the outcome unless the job has completed.
-pub(super) async fn run(context: &Context, job: &ClaimedJob, parent: &Parent, future: JobFuture) -> Outcome {
+pub(super) async fn run(context: &Context, job: &ClaimedJob, parent: &Parent, future: JobFuture) -> Ending {
     // User code also runs when the handler is dropped and when its error is formatted. A panic there must not
     // end the task without an outcome either.
-    let outcome = catch_panic(outcome_of(context, job, parent, future)).await;
-    let outcome = outcome.unwrap_or_else(|cause| context.policy.failed(job, cause));
+    let ending = catch_panic(ending_of(context, job, parent, future)).await;
+    let (outcome, evidence) = ending.unwrap_or_else(|cause| failure(context, job, cause));
     log(context, job.id, &outcome);
     if outcome != Outcome::Completed {
         log_abandoned_calls(context);
     }
-    outcome
+    (outcome, evidence)
 }
 
-async fn outcome_of(context: &Context, job: &ClaimedJob, parent: &Parent, future: JobFuture) -> Outcome {
+async fn ending_of(context: &Context, job: &ClaimedJob, parent: &Parent, future: JobFuture) -> Ending {
     let watched = Watched::start(context, job.id);
     let limits = context.policy.limits;
     let result = attempt::run(context.node(), limits, context.draining(), watched.measure(future)).await;
     match result {
         Ok(AttemptResult::Completed) => {
             watched.completed();
-            Outcome::Completed
+            (Outcome::Completed, Evidence::Success)
         }
-        Ok(AttemptResult::FailedPermanently(cause)) => failed_permanently(cause),
-        Ok(AttemptResult::Postponed(when, cause)) => postpone(context, job, parent, when, &cause).await,
-        Ok(AttemptResult::Failed(cause)) => context.policy.failed(job, cause),
-        Ok(AttemptResult::GraceExpired) => Outcome::Released,
-        Err(error) => undecodable(job, &error.to_string()),
+        Ok(AttemptResult::FailedPermanently(cause)) => (failed_permanently(cause), Evidence::Nothing),
+        Ok(AttemptResult::Postponed(when, cause)) => {
+            (postpone(context, job, parent, when, &cause).await, Evidence::Nothing)
+        }
+        Ok(AttemptResult::Failed(cause)) => failure(context, job, cause),
+        Ok(AttemptResult::GraceExpired) => (Outcome::Released, Evidence::Nothing),
+        Err(error) => (undecodable(job, &error.to_string()), evidence_of_failure(job)),
     }
 }
 

@@ -1,6 +1,7 @@
-//! Running jobs: instances without workers, retries, throttling, fan-outs, blocking code, and warnings.
+//! Running jobs: instances without workers, broken hosts, retries, throttling, fan-outs, blocking code, and warnings.
 
 mod blocking;
+mod broken_hosts;
 mod model;
 mod reserve;
 mod retries;

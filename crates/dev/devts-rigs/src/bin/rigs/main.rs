@@ -6,6 +6,8 @@
 //!
 //! A rig starts its child processes by running this binary again, with its own name and a flag.
 
+#[cfg(feature = "stress")]
+mod broken_host;
 #[cfg(any(feature = "stress", feature = "upgrades"))]
 mod child;
 #[cfg(feature = "stress")]
@@ -52,6 +54,8 @@ struct Rig {
 }
 
 const RIGS: &[Rig] = &[
+    #[cfg(feature = "stress")]
+    broken_host::RIG,
     #[cfg(feature = "stress")]
     deployments::RIG,
     #[cfg(feature = "upgrades")]
