@@ -2,7 +2,7 @@
 
 use devts::Result;
 use devts::sim::{Fault, MachineId, Nodes, SimCluster, World};
-use devts_fixtures::{Operate, SECOND, slow_one_way, try_with_world};
+use devts_fixtures::{MINUTE, Operate, SECOND, logs, slow_one_way, try_with_world};
 use devts_nodes::{Kv, KvError, KvHandle};
 use futures_util::future::{Either, join, join_all, select, try_join_all};
 use std::pin::pin;
@@ -226,6 +226,59 @@ fn round_that_exceeds_the_message_size_is_confirmed_write_by_write() {
         let writer = KvHandle::from(writer);
         try_join_all((0..200).map(|key| writer.put(format!("{key:1000}"), "v").everywhere())).await?;
         assert_eq!(KvHandle::from(reader).scan("").await?.len(), 200);
+        Ok(())
+    });
+}
+
+/// Makes confirmed writes on all nodes for this long. Returns the addresses that their gauges then blame.
+async fn blamed_after(world: &World, nodes: &[KvHandle], time: Duration) -> Result<Vec<String>> {
+    let until = world.now() + time;
+    let write = async |node: &KvHandle| {
+        while world.now() < until {
+            node.put("k", "v").everywhere().await?;
+            world.sleep(SECOND / 5).await;
+        }
+        let gauges = node.node().stats().await?.labeled_gauges.into_iter();
+        let series =
+            gauges.filter(|gauge| gauge.name == "devts_member_confirms_late").flat_map(|gauge| gauge.series);
+        Result::<_>::Ok(Vec::from_iter(series.filter(|(_, value)| *value == 1).map(|(address, _)| address)))
+    };
+    Ok(try_join_all(nodes.iter().map(write)).await?.concat())
+}
+
+#[test]
+fn member_that_keeps_confirming_late_is_named_until_it_recovers() {
+    let sick = MachineId(2);
+    let others = [MachineId(0), MachineId(1)];
+    for fault in [
+        Fault::slow(sick, others, SECOND / 20),
+        Fault::lose(20, sick, others),
+        Fault::Starve { node: sick, delay: SECOND / 20, time: MINUTE },
+    ] {
+        run(async |world, cluster| {
+            logs::capture();
+            let nodes = nodes(&cluster);
+            let address = nodes[2].node().address().to_string();
+            cluster.apply(&fault)?;
+            assert_eq!(blamed_after(&world, &nodes, MINUTE).await?, [&*address; 2], "{fault}");
+            assert_eq!(logs::count(&format!("at {address} keeps confirming")), 2);
+            cluster.apply(&Fault::Heal)?;
+            assert_eq!(blamed_after(&world, &nodes, MINUTE).await?, [""; 0]);
+            assert_eq!(logs::count("keeps confirming"), 2);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn member_that_stalls_now_and_then_is_not_named() {
+    run(async |world, cluster| {
+        logs::capture();
+        for _ in 0..10 {
+            cluster.apply(&Fault::pause(MachineId(2), SECOND * 3 / 2))?;
+            blamed_after(&world, &nodes(&cluster), 6 * SECOND).await?;
+        }
+        assert_eq!(logs::count("keeps confirming"), 0);
         Ok(())
     });
 }

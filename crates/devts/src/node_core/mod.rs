@@ -10,6 +10,7 @@ pub(crate) mod grace;
 pub(crate) mod join_error;
 pub(crate) mod joining;
 mod journal;
+pub(crate) mod latecomers;
 mod lifecycle;
 mod logs;
 pub(crate) mod lookups;

@@ -1,6 +1,7 @@
 //! The state that the concurrent `everywhere` calls of a node share. `api::everywhere::rounds` runs the
 //! rounds.
 
+use super::latecomers::Latecomers;
 use crate::message::applied::{AppliedQuery, AppliedReport};
 use crate::sync::oneshot::{Receiver, Sender};
 use devts_proto::Life;
@@ -13,6 +14,7 @@ pub(crate) struct Rounds {
     pub(crate) latest: Option<Receiver<()>>,
     /// The round that is waiting to start.
     pub(crate) next: Option<NextRound>,
+    pub(crate) latecomers: Latecomers,
 }
 
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 //!
 //! The emitter collects concurrent waits into a *round* ([`rounds`]), and sends each member one request for
 //! all of them ([`query`]). `dispatch::confirmations` responds to it. A member that was not waited for
-//! catches up with [`missed`].
+//! catches up with [`missed`]. [`timing`] names a member that keeps delaying the rounds.
 
 pub(crate) mod confirmation;
 pub(crate) mod error;
@@ -10,3 +10,4 @@ pub(crate) mod future;
 pub(crate) mod missed;
 mod query;
 mod rounds;
+mod timing;

@@ -8,6 +8,7 @@
 //! `futures::Shared`, which can lose a wakeup if one of them stops polling.
 
 use super::query::{peers, query_member};
+use super::timing;
 use crate::api::cluster::Cluster;
 use crate::message::applied::{AppliedQuery, Emitted};
 use crate::node_core::rounds::{NextRound, Responses};
@@ -99,6 +100,9 @@ impl Drop for WaitingRound {
 
 /// Runs one round. Dropping `_running` lets the next round start.
 async fn run(cluster: Cluster, query: AppliedQuery, responses: Arc<Responses>, _running: Sender<()>) {
-    join_all(peers(&cluster).into_iter().map(|member| query_member(&cluster, member, &query, &responses)))
-        .await;
+    let members = peers(&cluster);
+    if timing::is_due(&cluster, &members) {
+        return timing::run(&cluster, members, &query, &responses).await;
+    }
+    join_all(members.into_iter().map(|member| query_member(&cluster, member, &query, &responses))).await;
 }
