@@ -9,7 +9,6 @@ mod awkward_moments;
 mod background_work;
 mod bootstrap;
 mod bugs;
-mod bystanders;
 mod catch_up;
 mod clocks;
 mod copies;

@@ -1,12 +1,12 @@
 //! A small disk machine for tests: a list of entries, which each `sync` writes to one file.
 
 use bytes::Bytes;
-use devts::Result;
 use devts::rt::Disk;
 use devts::sim::Shared;
+use devts::{Event, Result};
 use devts_store::{At, DiskMachine, Snapshot};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -21,6 +21,11 @@ pub const COSTLY: &str = "costly";
 
 /// Runs at the start of each method with the method's name, and can make it fail.
 pub type Hook = Arc<dyn Fn(&str) -> Result + Send + Sync>;
+
+/// Is announced for each entry, which is also its key.
+#[derive(Clone, Serialize, Deserialize, Event)]
+#[event("ledger.appended")]
+pub struct Appended(pub Bytes);
 
 pub struct Ledger {
     disk: Arc<dyn Disk>,
@@ -79,6 +84,7 @@ impl DiskMachine for Ledger {
             .iter()
             .filter(|(entry, _)| entry.starts_with(COSTLY.as_bytes()))
             .try_for_each(|_| self.enter(COSTLY))?;
+        batch.iter().for_each(|(entry, at)| at.announce(entry, || Appended(entry.clone())));
         self.position = Some(position.into());
         Ok(self.entries.with(|entries| {
             let before = entries.len();

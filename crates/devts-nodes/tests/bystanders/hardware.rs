@@ -1,10 +1,10 @@
-//! The disk and the engine of one host, which can become slow or hang.
+//! The disk, the engine and the surroundings of one host, which can become slow, hang or fail.
 //!
 //! Blocking work takes no virtual time, except for its writes. `Hardware` is a runtime that also delays the
 //! completion of a disk job by the time that the engine has spent in it, and for as long as the disk hangs.
 
 use devts::rt::{BoxFuture, Disk, Runtime, Transport};
-use devts::sim::{Machine, Shared};
+use devts::sim::{Fault, Machine, Shared, World};
 use devts_fixtures::cpu::Cpu;
 use devts_fixtures::disks::set_sync_time;
 use devts_fixtures::forward;
@@ -19,6 +19,8 @@ use std::time::Duration;
 pub(super) const MACHINE_COST: Duration = Duration::from_millis(30);
 /// The time of an fsync on a healthy disk.
 pub(super) const SYNC_MILLIS: u32 = 2;
+/// The time in which the outside provider that background work calls responds.
+const PROVIDER_TIME: Duration = Duration::from_millis(200);
 
 thread_local! {
     /// The time that the engine has spent in the running disk job.
@@ -31,6 +33,10 @@ struct Condition {
     engine_hangs_until: Duration,
     /// The time of the entry [`POISON`] on the fastest possible host.
     slow_command: Duration,
+    /// The time after which each call of the provider fails, if it does.
+    provider_fails_after: Option<Duration>,
+    /// Until when the process is frozen. A process that was killed never runs again.
+    stands_still_until: Duration,
 }
 
 #[derive(Clone, Debug)]
@@ -70,6 +76,30 @@ impl Hardware {
 
     pub(super) fn set_slow_command(&self, time: Duration) {
         self.condition.with(|condition| condition.slow_command = time);
+    }
+
+    pub(super) fn set_provider_failure(&self, after: Option<Duration>) {
+        self.condition.with(|condition| condition.provider_fails_after = after);
+    }
+
+    pub(super) async fn call_provider(&self) -> devts::Result {
+        let fails_after = self.condition.get().provider_fails_after;
+        self.sleep(fails_after.unwrap_or(PROVIDER_TIME)).await;
+        fails_after.map_or(Ok(()), |_| Err(devts::Error::msg("cannot resolve the provider's name")))
+    }
+
+    pub(super) fn freeze(&self, world: &World, time: Duration) {
+        world.apply(&Fault::pause(self.host.id(), time)).unwrap();
+        self.condition.with(|condition| condition.stands_still_until = self.now() + time);
+    }
+
+    pub(super) fn kill(&self, world: &World) {
+        world.apply(&Fault::kill(self.host.id())).unwrap();
+        self.condition.with(|condition| condition.stands_still_until = Duration::MAX);
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.now() >= self.condition.get().stands_still_until
     }
 
     /// Returns the hook that makes a ledger take the time of this engine.

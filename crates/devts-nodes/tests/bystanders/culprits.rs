@@ -1,10 +1,11 @@
 //! What each culprit does.
 
 use super::episodes::{self, Episode};
-use super::instance::{AnyStore, with_store};
-use super::plan::{BATCH_SECONDS, Culprit, Operation, Plan, SECONDS};
+use super::plan::{BATCH_SECONDS, Culprit, Plan, SECONDS};
 use super::service::Service;
 use super::shop::{BLOCKS_PER_MIB, Poll, Write};
+use super::store::{AnyStore, with_store};
+use super::ways::{Operation, Way};
 use devts::Result;
 use devts::sim::World;
 use devts_fixtures::load::{Call, Calls, Outcome, offer};
@@ -28,13 +29,13 @@ impl Default for Deeds {
     }
 }
 
-pub(super) async fn run(service: &Service, plan: &Plan, culprit: Culprit) -> Deeds {
+pub(super) async fn run(service: &Service, plan: &Plan) -> Deeds {
     let world = &service.world;
     let origin = plan.origin;
     let instance = service.instance(origin);
     let node_id = |index: usize| service.instance(index).shop.id();
     let mut deeds = Deeds::default();
-    match culprit {
+    match plan.culprit {
         Culprit::Flood { operation, per_second } => {
             let call = async |_| service.call(origin, operation, None).await;
             deeds.calls = offer(world, &[(per_second, SECONDS)], call).await;
@@ -43,7 +44,7 @@ pub(super) async fn run(service: &Service, plan: &Plan, culprit: Culprit) -> Dee
             deeds.calls = import(service, origin, operation, at_once, SECONDS).await;
         }
         Culprit::Batch { at_once } => {
-            deeds.calls = import(service, origin, Operation::Command, at_once, BATCH_SECONDS).await;
+            deeds.calls = import(service, origin, Operation::of(Way::Command), at_once, BATCH_SECONDS).await;
         }
         Culprit::Trouble { trouble, begins } => {
             service.sleep_until(begins).await;

@@ -2,6 +2,7 @@
 
 use super::service::Service;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
@@ -27,8 +28,8 @@ impl Absence {
 pub(super) struct Probes {
     /// In the order in which they have started.
     pub(super) absences: Vec<Absence>,
-    /// The first instance that has passed a probe although it was missing a confirmed event, and when.
-    pub(super) stale: Option<(usize, Duration)>,
+    /// By instance and emitter, when the instance has first passed a probe without a confirmed event.
+    pub(super) stale: BTreeMap<[usize; 2], Duration>,
 }
 
 #[derive(Default)]
@@ -43,11 +44,13 @@ impl Balancer {
         loop {
             service.world.sleep(PROBE_INTERVAL).await;
             for instance in 0..service.size() {
-                let result = service.instance(instance).process.can_serve();
-                if result.is_ok() && service.instance(instance).has_missed_event() {
-                    self.probes.borrow_mut().stale.get_or_insert((instance, service.now()));
+                let result = service.instance(instance).probe();
+                if result.is_ok() {
+                    for emitter in service.instance(instance).emitters_of_missed_events() {
+                        self.probes.borrow_mut().stale.entry([instance, emitter]).or_insert(service.now());
+                    }
                 }
-                self.note(instance, result.map_err(|reason| reason.to_string()), service.now());
+                self.note(instance, result, service.now());
             }
         }
     }

@@ -2,20 +2,44 @@
 
 use super::draws::{between, seconds};
 use devts::sim::host::Rng;
-use devts_fixtures::SECOND;
 use std::time::Duration;
 
 /// For how long the workload continues after the last trouble, so that an instance returns under load.
 const AFTERMATH: Duration = Duration::from_secs(40);
+/// For how long the onset of an ailment lasts, unless the table of exceptions says otherwise.
+pub(super) const GRACE: Duration = Duration::from_secs(20);
+/// The time after which the simulator first retransmits a lost packet.
+const RETRANSMISSION: Duration = Duration::from_millis(200);
 const NOISE: Duration = Duration::from_secs(20 * 60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ailment {
-    SlowDisk { sync_millis: u32 },
+    SlowDisk {
+        sync_millis: u32,
+    },
     HungDisk,
-    SlowEngine { factor: u32 },
+    SlowEngine {
+        factor: u32,
+    },
     HungEngine,
     HungHandler,
+    /// Each job, scheduled run and step of a lease's work fails after this time, as with broken DNS.
+    FailingCode {
+        after: Duration,
+    },
+    SlowLink {
+        latency: Duration,
+    },
+    LossyLink {
+        percent: u8,
+    },
+    /// Each task waits for up to this time before it runs.
+    LittleCpu {
+        delay: Duration,
+    },
+    Freeze,
+    /// The process is killed again and again, also while it starts.
+    CrashLoop,
 }
 
 impl Ailment {
@@ -27,13 +51,22 @@ impl Ailment {
         matches!(self, Ailment::SlowDisk { .. } | Ailment::HungDisk)
     }
 
-    /// Returns for how long keys and `everywhere` may suffer. A long turn may be intended, so it gets longer.
-    pub(super) fn grace_of_keys(self) -> Duration {
-        if self == Ailment::HungHandler { 80 * SECOND } else { Ailment::GRACE }
+    /// Returns whether the peers may declare the instance failed while it keeps running.
+    pub(super) fn may_cut_off(self) -> bool {
+        matches!(self, Ailment::Freeze | Ailment::LossyLink { .. })
     }
 
-    /// For how long other calls may suffer.
-    pub(super) const GRACE: Duration = Duration::from_secs(20);
+    /// Returns by how much the ailment delays one step, such as a message, of a call that needs its instance.
+    pub(super) fn delay(self) -> Duration {
+        match self {
+            Ailment::SlowDisk { sync_millis } => Duration::from_millis(sync_millis.into()),
+            Ailment::FailingCode { after: delay }
+            | Ailment::SlowLink { latency: delay }
+            | Ailment::LittleCpu { delay } => delay,
+            Ailment::LossyLink { .. } => RETRANSMISSION,
+            _ => Duration::ZERO,
+        }
+    }
 }
 
 /// It happens to the culprit's instance, unless the variant says otherwise.
@@ -66,9 +99,15 @@ pub(super) enum Trouble {
 impl Trouble {
     /// Most ailments outlast their grace. The others end while the instance is still giving up its duties.
     pub(super) fn draw_ailing(ailment: Ailment, rng: &mut Rng) -> Trouble {
-        let grace = ailment.grace_of_keys().as_secs() as u32;
+        let grace = if ailment == Ailment::HungHandler { 80 } else { GRACE.as_secs() as u32 };
         let lasts = if rng.percent(80) { grace + 20..=grace.max(50) + 50 } else { 2..=grace };
         Trouble::Ailing { ailment, lasts: seconds(rng, lasts) }
+    }
+
+    /// Short freezes are drawn more often, because they end while the peers react to them.
+    pub(super) fn draw_freeze(rng: &mut Rng) -> Trouble {
+        let longest = if rng.percent(50) { 5 } else { 30 };
+        Trouble::Ailing { ailment: Ailment::Freeze, lasts: seconds(rng, 2..=longest) }
     }
 
     pub(super) fn draw_periodic_stalls(rng: &mut Rng) -> Trouble {

@@ -2,7 +2,9 @@
 
 use super::draws::{between, millis, seconds};
 use super::hardware::MACHINE_COST;
+use super::kinds::Kind;
 use super::trouble::{Ailment, Trouble};
+use super::ways::{Operation, Way};
 use devts::sim::host::Rng;
 use devts_fixtures::SECOND;
 use std::fmt;
@@ -11,35 +13,11 @@ use std::time::Duration;
 /// For how long the workload and the culprit start calls, unless the culprit needs longer.
 pub(super) const SECONDS: u32 = 20;
 pub(super) const BATCH_SECONDS: u32 = 60;
+/// The first instances found the stores, and so are their voters.
+pub(super) const FOUNDERS: usize = 3;
 
 /// The time of a request or an event in the handler of the fastest possible host.
 const HANDLER_COST: Duration = Duration::from_millis(15);
-
-/// A [`Culprit`] whose parameters are yet to be drawn. Its position is part of the random seed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    RequestFlood,
-    CommandFlood,
-    ReadFlood,
-    RequestImport,
-    CommandImport,
-    DroppedPolls,
-    DroppedStoreCalls,
-    QuorumWrites,
-    PausedReaders,
-    IdleWaiters,
-    SlowDisk,
-    HungDisk,
-    SlowEngine,
-    HungEngine,
-    HungHandler,
-    PeriodicStalls,
-    LongStall,
-    SlowCommand,
-    SlowRestart,
-    NightlyBatch,
-    Noise,
-}
 
 impl Kind {
     /// Returns the engine, if only one suits this kind.
@@ -54,27 +32,6 @@ impl Kind {
             _ => None,
         }
     }
-}
-
-/// What an ordinary caller, a flood or an import does. Instances are given by their index.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Operation {
-    Request {
-        to: usize,
-    },
-    /// A request to the owner of a key, which is this instance while all are well.
-    ByKey {
-        owner: usize,
-    },
-    /// An event that is confirmed by `everywhere`.
-    Event,
-    Command,
-    Read,
-    /// Reads a new channel to its end.
-    Download {
-        from: usize,
-        blocks: u32,
-    },
 }
 
 /// What one instance does in addition to its ordinary load, or what happens to it.
@@ -132,7 +89,7 @@ impl Culprit {
     pub(super) fn excess(self) -> Option<Operation> {
         match self {
             Culprit::Flood { operation, .. } | Culprit::Import { operation, .. } => Some(operation),
-            Culprit::Batch { .. } => Some(Operation::Command),
+            Culprit::Batch { .. } => Some(Operation::of(Way::Command)),
             _ => None,
         }
     }
@@ -167,6 +124,9 @@ pub(super) struct Plan {
     pub(super) is_warm: bool,
     /// The index of the culprit's instance.
     pub(super) origin: usize,
+    /// The index of the instance that leads all stores at first. It is the culprit's in half of the seeds.
+    pub(super) leader: usize,
+    pub(super) kind: Kind,
     pub(super) culprit: Culprit,
 }
 
@@ -182,6 +142,17 @@ fn draw_trouble(kind: Kind, rng: &mut Rng) -> Trouble {
         Kind::SlowEngine => Trouble::draw_ailing(Ailment::SlowEngine { factor: between(rng, 2..=10) }, rng),
         Kind::HungEngine => Trouble::draw_ailing(Ailment::HungEngine, rng),
         Kind::HungHandler => Trouble::draw_ailing(Ailment::HungHandler, rng),
+        Kind::FailingCode => Trouble::draw_ailing(Ailment::FailingCode { after: Duration::ZERO }, rng),
+        Kind::SlowlyFailingCode => {
+            Trouble::draw_ailing(Ailment::FailingCode { after: seconds(rng, 1..=30) }, rng)
+        }
+        Kind::SlowLink => Trouble::draw_ailing(Ailment::SlowLink { latency: millis(rng, 20..=200) }, rng),
+        Kind::LossyLink => {
+            Trouble::draw_ailing(Ailment::LossyLink { percent: between(rng, 1..=15) as u8 }, rng)
+        }
+        Kind::LittleCpu => Trouble::draw_ailing(Ailment::LittleCpu { delay: millis(rng, 10..=100) }, rng),
+        Kind::Freeze => Trouble::draw_freeze(rng),
+        Kind::CrashLoop => Trouble::draw_ailing(Ailment::CrashLoop, rng),
         Kind::PeriodicStalls => Trouble::draw_periodic_stalls(rng),
         Kind::LongStall => Trouble::draw_long_stall(rng),
         Kind::SlowCommand => Trouble::draw_slow_command(rng),
@@ -197,13 +168,17 @@ impl Plan {
         // Small clusters are drawn more often, because they are much cheaper to simulate.
         let instances = [3, 3, 3, 4, 4, 5][rng.below(6) as usize];
         let engine = if rng.percent(50) { Engine::Memory } else { Engine::Disk };
+        let leader = rng.below(FOUNDERS as u64);
+        let other = (leader + 1 + rng.below(instances - 1)) % instances;
         let mut plan = Plan {
             seed,
             world_seed: rng.next_u64(),
             engine: kind.engine().unwrap_or(engine),
             time_percents: (0..instances).map(|_| 10 * between(rng, 10..=20)).collect(),
             load_percent: between(rng, 10..=50),
-            origin: rng.below(instances) as usize,
+            origin: if seed.is_multiple_of(2) { leader } else { other } as usize,
+            leader: leader as usize,
+            kind,
             is_warm: rng.percent(75),
             culprit: Culprit::IdleWaiters { tasks: 0 },
         };
@@ -214,17 +189,17 @@ impl Plan {
     fn draw_culprit(&self, kind: Kind, rng: &mut Rng) -> Culprit {
         let instances = self.instances() as u64;
         let peer = (self.origin + 1 + rng.below(instances - 1) as usize) % self.instances();
-        let request = Operation::Request { to: if rng.percent(80) { peer } else { self.origin } };
+        let request = Operation::to(if rng.percent(80) { peer } else { self.origin }, Way::Request);
         let flood_percent = between(rng, 150..=250);
         let flood =
             |operation| Culprit::Flood { operation, per_second: rate(self.cost(operation), flood_percent) };
         let at_once = between(rng, 100..=600);
         match kind {
             Kind::RequestFlood => flood(request),
-            Kind::CommandFlood => flood(Operation::Command),
-            Kind::ReadFlood => flood(Operation::Read),
+            Kind::CommandFlood => flood(Operation::of(Way::Command)),
+            Kind::ReadFlood => flood(Operation::of(Way::Read)),
             Kind::RequestImport => Culprit::Import { operation: request, at_once },
-            Kind::CommandImport => Culprit::Import { operation: Operation::Command, at_once },
+            Kind::CommandImport => Culprit::Import { operation: Operation::of(Way::Command), at_once },
             Kind::DroppedPolls => Culprit::DroppedPolls {
                 to: peer,
                 per_second: between(rng, 20..=40),
@@ -247,6 +222,13 @@ impl Plan {
 
     pub(super) fn instances(&self) -> usize {
         self.time_percents.len()
+    }
+
+    pub(super) fn ailment(&self) -> Option<Ailment> {
+        match self.culprit {
+            Culprit::Trouble { trouble: Trouble::Ailing { ailment, .. }, .. } => Some(ailment),
+            _ => None,
+        }
     }
 
     /// Returns for how long the workload starts calls.
@@ -279,18 +261,18 @@ impl Plan {
 
     /// Commands with the default timeout wait only for most replicas, so a flood leaves slower ones behind.
     pub(super) fn is_outpaced(&self, instance: usize) -> bool {
-        matches!(self.culprit, Culprit::Flood { operation: Operation::Command, .. })
+        matches!(self.culprit, Culprit::Flood { operation, .. } if operation.way == Way::Command)
             && self.machine_cost(instance) > self.machine_cost(self.origin)
     }
 
     /// Returns the time per call at the bottleneck of an operation that the culprit floods with.
     pub(super) fn cost(&self, operation: Operation) -> Duration {
         let own_cost = self.machine_cost(self.origin);
-        match operation {
-            Operation::Request { to } => self.handler_cost(to),
+        match (operation.way, operation.peer) {
+            (Way::Request, Some(to)) => self.handler_cost(to),
             // A command needs the machine of its caller, and most machines must keep up.
-            Operation::Command => own_cost.max(self.machine_cost(self.by_speed()[self.instances() / 2])),
-            Operation::Read => own_cost,
+            (Way::Command, _) => own_cost.max(self.machine_cost(self.by_speed()[self.instances() / 2])),
+            (Way::Read, _) => own_cost,
             _ => unreachable!("no culprit uses {operation:?}"),
         }
     }
@@ -298,9 +280,9 @@ impl Plan {
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Plan { seed, engine, time_percents, load_percent, is_warm, origin, culprit, .. } = self;
+        let Plan { seed, engine, time_percents, load_percent, is_warm, origin, leader, culprit, .. } = self;
         write!(f, "random seed {seed}: instance {origin} runs {culprit:?}. The engine is {engine:?}, ")?;
         write!(f, "work takes {time_percents:?} % of its base time, and the load is {load_percent} %. ")?;
-        write!(f, "The store is {}", if *is_warm { "warm" } else { "cold" })
+        write!(f, "Instance {leader} leads, and the store is {}", if *is_warm { "warm" } else { "cold" })
     }
 }

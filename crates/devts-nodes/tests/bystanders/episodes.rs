@@ -1,17 +1,18 @@
 //! Brings a [`Trouble`] about, and records when each instance has caught up after it.
 
-use super::draws::{between, millis};
-use super::hardware::{Hardware, SYNC_MILLIS};
-use super::instance::AnyStore;
-use super::plan::{Operation, Plan};
+use super::draws::{between, millis, seconds};
+use super::hardware::SYNC_MILLIS;
+use super::plan::Plan;
 use super::service::Service;
 use super::shop::Query;
+use super::store::AnyStore;
 use super::trouble::{Ailment, Trouble};
-use devts::sim::Fault;
+use super::ways::{Operation, Way};
 use devts::sim::host::Rng;
-use devts_fixtures::SECOND;
+use devts::sim::{Fault, Nodes};
 use devts_fixtures::load::Outcome;
 use devts_fixtures::store::ledger::POISON;
+use devts_fixtures::{SECOND, timeout};
 use futures_util::future::{join, join_all};
 use std::time::Duration;
 
@@ -34,6 +35,9 @@ pub(super) struct Episode {
 pub(super) async fn run(service: &Service, plan: &Plan, trouble: Trouble) -> Vec<Episode> {
     let instance = plan.origin;
     match trouble {
+        Trouble::Ailing { ailment: Ailment::CrashLoop, lasts } => {
+            vec![episode(service, instance, crash_loop(service, plan, lasts)).await]
+        }
         Trouble::Ailing { ailment, lasts } => {
             vec![episode(service, instance, ail(service, instance, ailment, lasts)).await]
         }
@@ -74,8 +78,8 @@ async fn catch_up(service: &Service, instance: usize) -> Option<Duration> {
     while service.now() < deadline {
         let started = service.now();
         // The request of each peer waits for the backlog of that peer's events.
-        let requests = (0..service.size()).map(|via| (via, Operation::Request { to: instance }));
-        let calls = requests.chain([(instance, Operation::Command), (instance, Operation::Event)]);
+        let requests = (0..service.size()).map(|via| (via, Operation::to(instance, Way::Request)));
+        let calls = requests.chain([Way::Command, Way::Event].map(|way| (instance, Operation::of(way))));
         let outcomes = join_all(calls.map(|(via, operation)| service.call(via, operation, None))).await;
         if outcomes.iter().all(|outcome| *outcome == Outcome::Served) && service.now() < started + SECOND {
             return Some(service.now());
@@ -88,16 +92,46 @@ async fn catch_up(service: &Service, instance: usize) -> Option<Duration> {
 async fn ail(service: &Service, index: usize, ailment: Ailment, lasts: Duration) {
     let instance = service.instance(index);
     let hardware = &instance.hardware;
+    let world = &service.world;
+    let node = hardware.host.id();
+    let others = || Nodes::from_iter(service.hosts_except(index));
     match ailment {
         Ailment::SlowDisk { sync_millis } => hardware.set_sync_millis(sync_millis),
         Ailment::HungDisk => hardware.hang_disk(lasts),
         Ailment::SlowEngine { factor } => hardware.set_engine_factor(factor),
         Ailment::HungEngine => hardware.hang_engine(lasts),
         Ailment::HungHandler => instance.shop.send(instance.shop.id(), Query(lasts)).await.unwrap(),
+        Ailment::FailingCode { after } => hardware.set_provider_failure(Some(after)),
+        Ailment::SlowLink { latency } => world.apply(&Fault::slow(node, others(), latency)).unwrap(),
+        Ailment::LossyLink { percent } => world.apply(&Fault::lose(percent, node, others())).unwrap(),
+        Ailment::LittleCpu { delay } => world.apply(&Fault::Starve { node, delay, time: lasts }).unwrap(),
+        Ailment::Freeze => hardware.freeze(world, lasts),
+        Ailment::CrashLoop => unreachable!("a crash loop replaces the instance"),
     }
-    service.world.sleep(lasts).await;
+    world.sleep(lasts).await;
     hardware.set_sync_millis(SYNC_MILLIS);
     hardware.set_engine_factor(1);
+    hardware.set_provider_failure(None);
+    world.apply(&Fault::mend(node, others())).unwrap();
+}
+
+/// A supervisor restarts the process after each crash. The last process keeps running.
+async fn crash_loop(service: &Service, plan: &Plan, lasts: Duration) {
+    let world = &service.world;
+    let rng = &mut Rng::new(!plan.world_seed);
+    let until = service.now() + lasts;
+    let mut hardware = service.instance(plan.origin).hardware.clone();
+    loop {
+        hardware.kill(world);
+        world.sleep(millis(rng, 100..=5000)).await;
+        hardware = service.boot(plan, plan.origin);
+        let start = service.restart(plan, plan.origin, hardware.clone());
+        let lifetime = seconds(rng, 0..=10);
+        if service.now() + lifetime >= until {
+            return start.await;
+        }
+        join(timeout(world, lifetime, start), world.sleep(lifetime)).await;
+    }
 }
 
 /// An instance has no reason to leave before the fastest one has applied the command.
@@ -127,9 +161,11 @@ async fn restart(
 ) -> Episode {
     let index = plan.origin;
     let began = service.now();
-    let host = service.stop(index).await;
+    let stopped = service.instance(index);
+    stopped.process.stop().await.unwrap();
+    stopped.hardware.kill(&service.world);
     service.world.sleep(down).await;
-    let hardware = Hardware::new(host.start(), plan.time_percents[index]);
+    let hardware = service.boot(plan, index);
     hardware.hang_engine(warm_up);
     hardware.set_engine_factor(cold_factor);
     let ended = service.now();
