@@ -830,8 +830,8 @@ TESTED = [
      "a subscriber misses the commands that reuse the indexes of a rolled-back Raft log",
      "-p devts-store --test it rollback_of_the_store_under_a_running_node_is_reported_as_a_lag"),
     # ---- one sick instance
-    ("broken-worker-keeps-claiming", "crates/devts-nodes/src/queue/worker/yielding.rs",
-     "streak.first_attempts += u64::from(is_first_attempt);", "streak.first_attempts *= u64::from(is_first_attempt);",
+    ("broken-worker-keeps-claiming", "crates/devts-nodes/src/queue/worker/streak.rs",
+     "self.first_attempts >= SUSPECT_AFTER ||", "self.first_attempts == u64::MAX &&",
      "a host on which all jobs fail takes every new job",
      "-p devts-nodes --test bystanders code_that_fails_at_once_costs_only_its_own_share"),
     ("client-stays-with-sick-leader", f"{STORE}/remote/replicas.rs",

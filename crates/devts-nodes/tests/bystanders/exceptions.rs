@@ -13,13 +13,13 @@ pub(super) enum Allowance {
     /// The calls are not made.
     Excluded,
     /// The first seconds of the ailment last for this many.
-    Grace(u64),
+    Grace(u32),
     /// In the first seconds, a call may take this many.
-    FirstWait(u64),
+    FirstWait(u32),
     /// In the first seconds, a call may fail if it starts in this many.
-    FirstFailures(u64),
+    FirstFailures(u32),
     /// A call may take longer by this many seconds.
-    Slower(u64),
+    Slower(u32),
     /// A call may take longer by this many [delays](crate::trouble::Ailment::delay) of the ailment.
     Delays(u32),
 }
@@ -73,12 +73,12 @@ const EXCEPTIONS: &[Exception] = &[
         ways: Only(&[Way::RemoteWrite, Way::RemotePush]),
         kinds: Only(&[Kind::HungDisk, Kind::Freeze, Kind::CrashLoop]),
         needs_leader: true,
-        allows: &[FirstFailures(4)],
+        allows: &[FirstWait(10), FirstFailures(4)],
         reason: "A write that was sent to the sick node may have happened, so it is not repeated",
     },
     Exception {
         ways: Only(&[Way::RemoteWrite, Way::RemoteRead]),
-        kinds: Only(&[Kind::SlowEngine, Kind::HungEngine, Kind::PeriodicStalls, Kind::LongStall]),
+        kinds: Only(&[Kind::HungEngine, Kind::PeriodicStalls, Kind::LongStall]),
         needs_leader: true,
         allows: &[FirstWait(10), FirstFailures(9)],
         reason: "The same, until the replica reports after 6 s that it is behind",
@@ -87,8 +87,22 @@ const EXCEPTIONS: &[Exception] = &[
         ways: Only(&[Way::RemoteWrite, Way::RemoteRead]),
         kinds: Only(&[Kind::SlowEngine]),
         needs_leader: true,
-        allows: &[Slower(6)],
-        reason: "A leader can serve while its lag stays below 6 s",
+        allows: &[Slower(10), FirstFailures(20)],
+        reason: "A leader can serve until its oldest command has waited for 6 s, and a new one waits longer",
+    },
+    Exception {
+        ways: AllBut(&[]),
+        kinds: Only(&[Kind::SlowDisk]),
+        needs_leader: true,
+        allows: &[FirstWait(10)],
+        reason: "The leader hands over after 6 s of slow writes, each of which takes up to 3 s here",
+    },
+    Exception {
+        ways: Only(&[Way::RemoteWrite, Way::RemotePush]),
+        kinds: Only(&[Kind::SlowDisk]),
+        needs_leader: true,
+        allows: &[FirstFailures(13)],
+        reason: "A write that was sent to it until then also waits for its disk",
     },
     Exception {
         ways: Only(&[Way::RateLimit]),

@@ -41,41 +41,64 @@ fn broken_rules(plan: &Plan, runs: &Runs, index: usize, party: &Party) -> Vec<Op
         return vec![Some(format!("all calls must succeed without the culprit, but {}", describe(&usual)))];
     }
     let episodes = &runs.with.culprit.episodes;
-    let calls = runs.with.parties[index].iter();
-    let Some((ailment, killed)) = plan.ailment().zip(runs.killed.as_ref()) else {
-        let calls = calls.filter(|routed| !is_victim(plan, episodes, party.operation, routed));
+    let calls = &runs.with.parties[index];
+    let Some(killed) = &runs.killed else {
+        let calls = calls.iter().filter(|routed| !is_victim(plan, episodes, party.operation, routed));
         let calls = Vec::from_iter(calls.map(|routed| &routed.call));
         return vec![claim(plan, party, ninth_decile(&usual)).broken_by(&calls)];
     };
-
     let episode = &episodes[0];
-    let terms = Terms::of(plan, party.operation.way);
-    let is_in_onset = |call: &Call| overlaps(call, episode.began, episode.began + terms.grace);
-    let calls = calls.filter(|routed| !is_own_share(ailment, episode, party.operation, routed));
-    let (onset, rest): (Vec<_>, Vec<_>) = calls.partition(|routed| is_in_onset(&routed.call));
-    // The load balancer needs the onset to learn that the sick instance should get no more calls.
-    let onset = onset.iter().filter(|routed| routed.via != Some(episode.instance)).map(|routed| &routed.call);
-
     let beside_killed = killed.parties[index].iter().map(|routed| &routed.call);
     let beside_killed =
         Vec::from_iter(beside_killed.filter(|call| call.during.start >= episode.began + GRACE));
+    // Either run is short, so its latencies may be low by chance.
     let reference = ninth_decile(&beside_killed).max(ninth_decile(&usual));
-    let limit = reference + SECOND / 2 + party.operation.way.jitter() + terms.delay;
-    let rest = Vec::from_iter(rest.iter().map(|routed| &routed.call));
-    vec![costly_onset(onset, episode, &terms), Claim { percent: 99, limit: Some(limit) }.broken_by(&rest)]
+    broken_terms(plan, episode, party.operation, calls, reference)
 }
 
-fn costly_onset<'a>(
-    calls: impl Iterator<Item = &'a Call>,
+/// Judges the calls of a party beside an ailment. `reference` is their 90th percentile beside a kill.
+fn broken_terms(
+    plan: &Plan,
     episode: &Episode,
-    terms: &Terms,
-) -> Option<String> {
+    operation: Operation,
+    calls: &[RoutedCall],
+    reference: Duration,
+) -> Vec<Option<String>> {
+    let ailment = plan.ailment().expect("only an ailment is compared with a kill");
+    let terms = Terms::of(plan, operation.way);
+    let [mut onset, mut sickness, mut health] = [const { Vec::new() }; 3];
+    for routed @ RoutedCall { via, call } in calls {
+        if is_own_share(ailment, episode, operation, routed) {
+            continue;
+        }
+        if overlaps(call, episode.began, episode.began + terms.grace) {
+            // The load balancer needs the onset to learn that the sick instance should get no more calls.
+            onset.extend((*via != Some(episode.instance)).then_some(call));
+        } else if overlaps(call, episode.began, episode.ended) {
+            sickness.push(call);
+        } else {
+            health.push(call);
+        }
+    }
+    let margin = if operation.way == Way::Request { SECOND / 5 } else { SECOND / 2 + operation.way.jitter() };
+    let claim = Claim { percent: 99, limit: Some(reference + margin + terms.delay) };
+    vec![
+        costly_onset(&onset, episode, &terms),
+        claim.broken_by(&sickness).map(|rule| format!("after the onset, {rule}")),
+        claim.broken_by(&health).map(|rule| format!("before and after the ailment, {rule}")),
+    ]
+}
+
+fn costly_onset(calls: &[&Call], episode: &Episode, terms: &Terms) -> Option<String> {
     let breaks_terms = |call: &&Call| match call.outcome {
         Outcome::Served => time_of(call) > terms.first_wait + terms.delay,
         _ => terms.first_failures.is_none_or(|time| call.during.start > episode.began + time),
     };
-    let call =
-        calls.filter(breaks_terms).max_by_key(|call| (call.outcome != Outcome::Served, call.during.end))?;
+    let call = calls
+        .iter()
+        .copied()
+        .filter(breaks_terms)
+        .max_by_key(|call| (call.outcome != Outcome::Served, call.during.end))?;
     let after = call.during.start.as_secs_f64() - episode.began.as_secs_f64();
     Some(format!(
         "in the onset, a call from {after:.1} s on ends as {:?} after {:.1?}",
@@ -89,11 +112,13 @@ fn is_victim(plan: &Plan, episodes: &[Episode], operation: Operation, routed: &R
     let RoutedCall { via, call } = routed;
     let uses_engine_of =
         |instance| operation.way.uses_engine() && [*via, operation.peer].contains(&Some(instance));
+    let is_remote = operation.way.uses_engine() && via.is_none();
     let instances = || 0..plan.instances();
     match plan.culprit {
         // The unit of fairness is the node, so the calls of the culprit's own can be part of the excess.
         Culprit::Flood { .. } | Culprit::Import { .. } => {
             *via == Some(plan.origin)
+                || (is_remote && plan.is_outpaced(plan.leader))
                 || instances().any(|index| uses_engine_of(index) && plan.is_outpaced(index))
         }
         Culprit::Trouble { trouble: Trouble::Restart { .. }, .. } => {
@@ -102,7 +127,7 @@ fn is_victim(plan: &Plan, episodes: &[Episode], operation: Operation, routed: &R
         }
         Culprit::Trouble { trouble: Trouble::SlowCommand { cost }, begins } => instances().any(|index| {
             let applied = begins + cost * plan.time_percents[index] / 100;
-            let may_use = uses_engine_of(index) || (operation.way.uses_engine() && via.is_none());
+            let may_use = uses_engine_of(index) || is_remote;
             may_use && overlaps(call, begins, applied + RETURNS_WITHIN)
         }),
         _ => {

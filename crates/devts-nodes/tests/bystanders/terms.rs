@@ -7,6 +7,7 @@ use super::exceptions::{Allowance, allowances};
 use super::plan::Plan;
 use super::trouble::{Ailment, GRACE};
 use super::ways::Way;
+use devts_fixtures::SECOND;
 use std::time::Duration;
 
 /// The time to remove an unresponsive member, or to elect a leader, and a margin.
@@ -23,22 +24,24 @@ pub(super) struct Terms {
     pub(super) delay: Duration,
 }
 
+/// If several rows apply to a pair, the most lenient one counts.
+fn raise<T: Copy + Ord>(term: &mut T, value: T) {
+    *term = value.max(*term);
+}
+
 impl Terms {
     pub(super) fn of(plan: &Plan, way: Way) -> Terms {
         let mut terms =
             Terms { grace: GRACE, first_wait: FIRST_WAIT, first_failures: None, delay: Duration::ZERO };
+        let step = plan.ailment().map_or(Duration::ZERO, Ailment::delay);
         for allowance in allowances(way, plan.kind, plan.leader == plan.origin) {
             match allowance {
                 Allowance::Excluded => unreachable!("the workload has no such calls"),
-                Allowance::Grace(seconds) => terms.grace = Duration::from_secs(seconds),
-                Allowance::FirstWait(seconds) => terms.first_wait = Duration::from_secs(seconds),
-                Allowance::FirstFailures(seconds) => {
-                    terms.first_failures = Some(Duration::from_secs(seconds))
-                }
-                Allowance::Slower(seconds) => terms.delay = Duration::from_secs(seconds),
-                Allowance::Delays(count) => {
-                    terms.delay = plan.ailment().map_or(Duration::ZERO, Ailment::delay) * count
-                }
+                Allowance::Grace(seconds) => raise(&mut terms.grace, SECOND * seconds),
+                Allowance::FirstWait(seconds) => raise(&mut terms.first_wait, SECOND * seconds),
+                Allowance::FirstFailures(seconds) => raise(&mut terms.first_failures, Some(SECOND * seconds)),
+                Allowance::Slower(seconds) => raise(&mut terms.delay, SECOND * seconds),
+                Allowance::Delays(count) => raise(&mut terms.delay, step * count),
             }
         }
         terms

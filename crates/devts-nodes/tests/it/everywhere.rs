@@ -263,8 +263,12 @@ fn member_that_keeps_confirming_late_is_named_until_it_recovers() {
             assert_eq!(blamed_after(&world, &nodes, MINUTE).await?, [&*address; 2], "{fault}");
             assert_eq!(logs::count(&format!("at {address} keeps confirming")), 2);
             cluster.apply(&Fault::Heal)?;
-            assert_eq!(blamed_after(&world, &nodes, MINUTE).await?, [""; 0]);
+            // The alarm also ends without any further write.
+            world.sleep(75 * SECOND).await;
+            assert_eq!(blamed_after(&world, &nodes, Duration::ZERO).await?, [""; 0]);
             assert_eq!(logs::count("keeps confirming"), 2);
+            blamed_after(&world, &nodes, MINUTE).await?;
+            assert_eq!(blamed_after(&world, &nodes, MINUTE).await?, [""; 0]);
             Ok(())
         });
     }

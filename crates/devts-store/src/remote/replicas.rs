@@ -111,7 +111,10 @@ impl Replicas {
         let mut current = self.current();
         let is_current_unfit =
             ratings.iter().any(|rating| Some(rating.node) == *current && !rating.can_serve);
-        if best.leads || (best.can_serve && is_current_unfit) {
+        // A leader that cannot serve is no better than silence, unless its followers cannot serve either.
+        let is_better =
+            if best.can_serve { best.leads || is_current_unfit } else { best.leads && ratings.len() > 1 };
+        if is_better {
             *current = Some(best.node);
         }
     }

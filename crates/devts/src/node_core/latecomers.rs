@@ -19,12 +19,16 @@ const LATE_ROUNDS: u32 = 16;
 /// Most of its peers must have been late in at most this many. If this node's own link loses packets, each
 /// peer is late now and then, and none is to blame.
 const LATE_ROUNDS_OF_PEERS: u32 = 2;
+/// For how long an alarm outlasts the last round that has named a member.
+const ALARM: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(crate) struct Latecomers {
     next_round: Duration,
     /// For each member of the last timed round, a bit for each round in which it was late.
     histories: SortedMap<Life, u64>,
+    last_named: Duration,
+    is_alarm_raised: bool,
 }
 
 /// A member that is to blame, and that was late in the last timed round or not long before.
@@ -72,6 +76,20 @@ impl Latecomers {
         members.retain(|late| {
             of_most_peers(&counts, late.member).is_some_and(|count| count <= LATE_ROUNDS_OF_PEERS)
         });
+        if !members.is_empty() {
+            self.last_named = now;
+        }
         members
+    }
+
+    /// Raises the alarm, and returns whether it is a new one.
+    pub(crate) fn start_alarm(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_alarm_raised, true)
+    }
+
+    /// Ends the alarm unless a member has been named recently, and returns whether it has ended.
+    pub(crate) fn end_alarm(&mut self, now: Duration) -> bool {
+        self.is_alarm_raised = now < self.last_named + ALARM;
+        !self.is_alarm_raised
     }
 }

@@ -313,7 +313,7 @@ fn the_manual_lists_exactly_the_published_metrics() {
         let row = format!("| `{name}` | {text} |");
         assert!(listed.contains(&row.as_str()), "docs/reference/metrics.md is missing this row:\n{row}");
     }
-    let always = listed.iter().filter(|line| !line.contains("`devts_events_unread`"));
+    let always = listed.iter().filter(|line| !line.contains("It appears with the first one"));
     assert_eq!(always.count(), texts.len(), "docs/reference/metrics.md lists metrics that are not published");
     let monitoring = include_str!("../../../../docs/monitoring.md");
     let (_, alerts) = monitoring.split_once("\n## Alerts\n").unwrap();

@@ -37,7 +37,7 @@ pub(crate) struct WorkerView {
     pub(crate) holds_jobs: bool,
 }
 
-/// How many attempts in a queue have completed, and how many have not.
+/// How many attempts in a queue have completed, and how many have failed or have lost their worker.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Totals {
     pub(crate) completed: u64,

@@ -8,7 +8,8 @@ use super::exchange;
 use super::handler::{self, Ending, Handler};
 use super::pacing::Pacing;
 use super::round_end::is_placeholder;
-use super::yielding::{Permit, Yielding};
+use super::streak::Permit;
+use super::yielding::Yielding;
 use crate::queue::header::Lane;
 use crate::queue::machine::Queues;
 use crate::queue::machine::command::{ClaimedJob, Exchange, Outcome, Report, WorkerClaims};
@@ -200,7 +201,7 @@ impl ClaimLoop {
             }
         };
         let claim = match claim {
-            Some(Duration::ZERO) => Some(self.yielding.permit(&self.context, self.id).await?.delay()),
+            Some(Duration::ZERO) => Some(self.yielding.permit(&self.context, self.id).await.delay()),
             claim => claim,
         };
         // Nothing wakes the worker when an abandoned call returns and frees its slot.
@@ -256,7 +257,7 @@ impl ClaimLoop {
         let claim = self.running.remove(&job).flatten().unwrap_or_default();
         self.reports.push(Report { job, claim, outcome });
         self.pacing.ended(job);
-        self.yielding.ended(evidence, self.context.node().now());
+        self.yielding.ended(&self.context, job, evidence);
         self.context.running.set_busy(!self.running.is_empty());
     }
 
@@ -276,7 +277,7 @@ impl ClaimLoop {
     async fn exchange(&mut self) -> Result<(), StoreError> {
         let context = self.context.clone();
         let node = context.node();
-        let permit = self.yielding.permit(&context, self.id).await?;
+        let permit = self.yielding.permit(&context, self.id).await;
         let limit = self.limit(permit) as u64;
         let exchange = Exchange {
             worker: self.id,

@@ -10,6 +10,7 @@ mod postpone;
 mod retention;
 mod round_end;
 mod running;
+mod streak;
 pub(super) mod threads;
 mod yielding;
 

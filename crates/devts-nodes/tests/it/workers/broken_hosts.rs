@@ -224,3 +224,78 @@ fn retry_is_no_failure_of_the_worker() {
         Ok(())
     });
 }
+
+/// Starts a healthy worker whose jobs each take this long.
+fn start_slow_worker(hosts: &Hosts, instance: usize, time: Duration) {
+    let world = hosts.world.clone();
+    hosts.jobs(instance).workers(4, async move |_: u64| {
+        world.sleep(time).await;
+    });
+}
+
+#[test]
+fn bad_jobs_do_not_stop_a_worker_whose_peer_is_busy_with_long_jobs() {
+    with_instances(3, async |hosts| {
+        start_slow_worker(hosts, 2, 5 * MINUTE);
+        hosts.jobs(1).push_all(100..104).await?;
+        hosts.sleep(SECOND).await;
+        let workers = Workers::start(hosts, &[LEADER], |queue| queue).await?;
+        hosts.jobs(1).push_all((BAD..BAD + 20).chain(0..20)).await?;
+        hosts.sleep(10 * SECOND).await;
+        let failures = workers.count(|run| !run.is_completed);
+        assert_eq!(workers.count(|run| run.is_completed), 20, "after {failures} failed attempts");
+        Ok(())
+    });
+}
+
+#[test]
+fn broken_worker_leaves_a_backlog_of_retries_to_the_others() {
+    with_instances(3, async |hosts| {
+        let configure: fn(Queue<u64>) -> Queue<u64> =
+            |queue| queue.max_attempts(3).backoff(10 * SECOND, 10 * SECOND);
+        let healthy = Workers::start(hosts, &[1, 2], configure).await?;
+        healthy.broken.set(vec![1, 2]);
+        hosts.jobs(1).push_all(0..1000).await?;
+        hosts.sleep(4 * SECOND).await;
+        assert_eq!(healthy.count(|run| !run.is_completed), 1000, "the outage must fail each job once");
+        healthy.broken.set(vec![]);
+        let newcomer = Workers::start(hosts, &[LEADER], configure).await?;
+        newcomer.broken.set(vec![LEADER]);
+        time_to_drain(hosts).await?;
+        let failures = newcomer.count(|run| !run.is_completed);
+        let dead = hosts.jobs(1).stats().await?.dead;
+        assert!(failures < 40 && dead == 0, "{failures} attempts have failed, and {dead} jobs are dead");
+        Ok(())
+    });
+}
+
+#[test]
+fn outage_of_the_provider_leaves_no_healthy_worker_suspect() {
+    with_instances(3, async |hosts| {
+        let workers = Workers::start(hosts, &[0, 1, 2], |queue| queue.max_attempts(1)).await?;
+        workers.broken.set(vec![0, 1, 2]);
+        workers.longest_wait(hosts, 0..120, SECOND).await;
+        workers.broken.set(vec![]);
+        workers.longest_wait(hosts, 120..123, SECOND).await;
+        hosts.jobs(1).push_all(1000..1600).await?;
+        let time = time_to_drain(hosts).await?;
+        let warnings = logs::count(WARNING);
+        assert!(time < JOB_TIME * 600 / 12 * 13 / 10 && warnings == 0, "{time:?}, with {warnings} warnings");
+        Ok(())
+    });
+}
+
+#[test]
+fn failures_under_a_limit_are_hardly_slowed_down() {
+    with_instances(3, async |hosts| {
+        let world = hosts.world.clone();
+        hosts.jobs(LEADER).cluster_concurrency(4).max_attempts(1).workers(4, async move |job| {
+            world.sleep(SECOND + MILLISECOND * (job % 4) as u32 * 100).await;
+            Err::<(), _>("503 Service Unavailable")
+        });
+        hosts.jobs(1).push_all(0..400).await?;
+        let time = time_to_drain(hosts).await?;
+        assert!(time < 115 * SECOND * 103 / 100, "{time:?}");
+        Ok(())
+    });
+}

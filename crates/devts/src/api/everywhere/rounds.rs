@@ -101,7 +101,8 @@ impl Drop for WaitingRound {
 /// Runs one round. Dropping `_running` lets the next round start.
 async fn run(cluster: Cluster, query: AppliedQuery, responses: Arc<Responses>, _running: Sender<()>) {
     let members = peers(&cluster);
-    if timing::is_due(&cluster, &members) {
+    // A single member has no peer to be compared with.
+    if members.len() > 1 && timing::is_due(&cluster) {
         return timing::run(&cluster, members, &query, &responses).await;
     }
     join_all(members.into_iter().map(|member| query_member(&cluster, member, &query, &responses))).await;

@@ -4,19 +4,22 @@ use super::query::query_member;
 use crate::api::cluster::Cluster;
 use crate::message::applied::AppliedQuery;
 use crate::node_core::latecomers::Latecomer;
-use crate::node_core::rounds::{Response, Responses};
+use crate::node_core::rounds::Responses;
 use crate::sync::lock;
+use crate::traces::untraced;
 use devts_proto::Life;
 use futures_util::future::join_all;
 use log::Level;
 use std::sync::Arc;
+use std::time::Duration;
 
-const GAUGE: &str = "devts_member_confirms_late";
+/// How often a raised alarm checks whether it is over.
+const EXPIRY_CHECK: Duration = Duration::from_secs(10);
 
-/// Returns whether a round with these members is to be timed. A single member has no peer to compare with.
-pub(super) fn is_due(cluster: &Cluster, members: &[Life]) -> bool {
-    let has_gauge = || lock(&cluster.core.metrics.labeled_gauges).contains_key(&GAUGE);
-    (members.len() > 1 || has_gauge()) && lock(&cluster.core.rounds).latecomers.start_round(cluster.now())
+/// Returns whether a round that starts now is to be timed.
+pub(super) fn is_due(cluster: &Cluster) -> bool {
+    let now = cluster.now();
+    lock(&cluster.core.rounds).latecomers.start_round(now)
 }
 
 pub(super) async fn run(
@@ -30,10 +33,12 @@ pub(super) async fn run(
         query_member(cluster, member, query, responses).await;
         (member, cluster.now() - started)
     };
-    let mut times = join_all(members.into_iter().map(timed)).await;
-    times.retain(|(member, _)| matches!(lock(responses).get(member), Some(Response::Report(_))));
-    let latecomers = lock(&cluster.core.rounds).latecomers.end_round(&times, cluster.now());
-    report(cluster, &latecomers);
+    let times = join_all(members.into_iter().map(timed)).await;
+    let now = cluster.now();
+    let latecomers = lock(&cluster.core.rounds).latecomers.end_round(&times, now);
+    if !latecomers.is_empty() {
+        report(cluster, &latecomers);
+    }
 }
 
 fn report(cluster: &Cluster, latecomers: &[Latecomer]) {
@@ -53,14 +58,25 @@ fn report(cluster: &Cluster, latecomers: &[Latecomer]) {
         }
         addresses.push(address);
     }
-    // The gauge appears with the first such member.
-    if !addresses.is_empty() || lock(&cluster.core.metrics.labeled_gauges).contains_key(&GAUGE) {
-        let text = "1 if this member keeps confirming events far later than its peers";
-        cluster.set_labeled_gauge(
-            GAUGE,
-            text,
-            "address",
-            addresses.iter().map(|address| (address.as_str(), 1)),
-        );
+    set_gauge(cluster, &addresses);
+    if lock(&cluster.core.rounds).latecomers.start_alarm() {
+        untraced(|| cluster.spawn(end_alarm(cluster.clone())));
     }
+}
+
+/// A task ends the alarm, because there may be no further round to do so.
+async fn end_alarm(cluster: Cluster) {
+    loop {
+        cluster.sleep(EXPIRY_CHECK).await;
+        let now = cluster.now();
+        if lock(&cluster.core.rounds).latecomers.end_alarm(now) {
+            return set_gauge(&cluster, &[]);
+        }
+    }
+}
+
+fn set_gauge(cluster: &Cluster, addresses: &[String]) {
+    let text = "1 if the member at this `address` keeps confirming events far later than its peers";
+    let series = addresses.iter().map(|address| (address.as_str(), 1));
+    cluster.set_labeled_gauge("devts_member_confirms_late", text, "address", series);
 }
