@@ -6,19 +6,24 @@
 
 use crate::status::{Status, StatusRequest};
 use crate::support::sync::lock;
+use devts::traces::untraced;
 use devts::{Cluster, NodeId};
 use devts_proto::sorted::{SortedMap, SortedSet};
 use futures_channel::oneshot;
 use futures_util::future::{BoxFuture, Shared, WeakShared};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 /// How long a node may take to report its status before it is passed over.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a client whose requests are slow or refused looks for a better node.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+/// A request that succeeds after this time is a reason for a review too, but for fewer of them. On a distant
+/// client, all requests take that long.
+const SLUGGISH: Duration = Duration::from_millis(25);
+const SLUGGISH_REVIEW_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What a node has reported. The order of the fields makes the most suitable node the greatest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,6 +61,7 @@ pub(super) struct Replicas {
     current: Mutex<Option<NodeId>>,
     /// When a request may next look for a better node. One does so on behalf of all.
     next_review: Mutex<Duration>,
+    next_sluggish_review: Mutex<Duration>,
     /// The searches in progress, by their candidates.
     searches: Mutex<SortedMap<Vec<NodeId>, WeakShared<Search>>>,
     /// Dropping this stops the guest that was joined for this client.
@@ -68,6 +74,7 @@ impl Replicas {
             kind,
             current: Mutex::default(),
             next_review: Mutex::default(),
+            next_sluggish_review: Mutex::default(),
             searches: Mutex::default(),
             _guest: guest,
         }
@@ -102,10 +109,9 @@ impl Replicas {
     /// Moves the client to a leader that is as suitable as any node, or away from a node that reports that it
     /// cannot serve. Does nothing if another request has just done so.
     pub(super) async fn review(&self, cluster: &Cluster, failed: &SortedSet<NodeId>) {
-        if cluster.now() < *lock(&self.next_review) {
+        if !take_turn(&self.next_review, REVIEW_INTERVAL, cluster.now()) {
             return;
         }
-        *lock(&self.next_review) = cluster.now() + REVIEW_INTERVAL;
         let ratings = self.search(cluster, self.candidates(cluster, failed)).await;
         let Some(best) = ratings.iter().max() else { return };
         let mut current = self.current();
@@ -116,6 +122,16 @@ impl Replicas {
             if best.can_serve { best.leads || is_current_unfit } else { best.leads && ratings.len() > 1 };
         if is_better {
             *current = Some(best.node);
+        }
+    }
+
+    /// Records the time of a request that the node has served. A leader with a slow disk hands over and keeps
+    /// serving, so only such times show that the client should follow the leadership.
+    pub(super) fn served(self: &Arc<Replicas>, time: Duration, cluster: &Cluster) {
+        if time > SLUGGISH && take_turn(&self.next_sluggish_review, SLUGGISH_REVIEW_INTERVAL, cluster.now()) {
+            let replicas = self.clone();
+            let client = cluster.clone();
+            untraced(|| cluster.spawn(async move { replicas.review(&client, &SortedSet::new()).await }));
         }
     }
 
@@ -151,6 +167,16 @@ impl Replicas {
         searches.insert(candidates, search.downgrade().expect("the search has not been polled"));
         search
     }
+}
+
+/// Returns whether the time in `next` has come, and if so, moves it to `interval` from now.
+fn take_turn(next: &Mutex<Duration>, interval: Duration, now: Duration) -> bool {
+    let mut next = lock(next);
+    let is_due = now >= *next;
+    if is_due {
+        *next = now + interval;
+    }
+    is_due
 }
 
 /// Returns the ratings of the nodes that respond. A leader that can serve makes the others irrelevant.

@@ -63,7 +63,7 @@ impl RemoteStore {
 
     async fn request_any<E: Event>(
         &self,
-        replicas: &Replicas,
+        replicas: &Arc<Replicas>,
         effect: Effect,
         bytes: usize,
         event: impl Fn(u64) -> E,
@@ -102,7 +102,10 @@ impl RemoteStore {
                         }
                         error
                     }
-                    result => return result,
+                    result => {
+                        replicas.served(self.cluster.now() - started, &self.cluster);
+                        return result;
+                    }
                 };
                 replicas.leave(node);
                 if effect == Effect::Write && RemoteStore::may_have_happened(&error) {

@@ -9,6 +9,7 @@ use devts::sim::{Fault, Machine};
 use devts::toolkit::to_cbor;
 use devts::{Process, Result};
 use devts_fixtures::SECOND;
+use devts_fixtures::disks::set_sync_time;
 use devts_fixtures::load::{Outcome, offer};
 use devts_fixtures::store::hosts::with_hosts;
 use devts_fixtures::store::ledger::COSTLY;
@@ -82,6 +83,22 @@ fn rush_neither_moves_a_client_back_and_forth_nor_multiplies_its_calls() {
             Ok(())
         });
     }
+}
+
+/// The former leader keeps serving, and no call takes as long as a second.
+#[test]
+fn client_follows_the_leadership_away_from_a_slow_disk() {
+    with_hosts(1, async |world, hosts| {
+        let nodes = start(world, &hosts[..3]).await?;
+        let store = connect(&world.machine("client")).await?;
+        assert_eq!(add_costly(&store).await, Outcome::Served);
+        set_sync_time(&hosts[leader(world, &nodes).await], 100);
+        let command = to_cbor(&Bytes::from("cheap"))?;
+        let add = async |_| outcome(store.apply("ledger", command.clone().into()).await);
+        let slowest = offer(world, &[(5, 30)], add).await.slowest_from(20);
+        assert!(slowest < SECOND / 20, "{slowest:?}");
+        Ok(())
+    });
 }
 
 #[test]
