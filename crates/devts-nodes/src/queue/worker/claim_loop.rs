@@ -140,6 +140,11 @@ impl ClaimLoop {
 
     /// Sends a command if there is a reason for one, and otherwise waits for something to change.
     async fn step(&mut self, changes: &mut Option<Feed<WorkerView>>) -> Result<(), StoreError> {
+        if self.is_in_doubt && self.running.is_empty() {
+            // The commands of a replica that is far behind still reach the leader, but their replies come too
+            // late. Repeating them would renew claims on jobs that this worker never learns of.
+            first(self.context.store.read(|_| ()), self.context.draining().map(Ok)).await?;
+        }
         if !self.reports.is_empty() || self.is_in_doubt {
             self.wait_for_batch().await;
             return self.exchange().await;

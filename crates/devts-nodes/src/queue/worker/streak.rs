@@ -14,12 +14,13 @@ use crate::queue::machine::inspect::{Competition, Totals};
 use crate::queue::report::JobId;
 use std::time::Duration;
 
-/// The number of failed first attempts that makes a worker suspect. Other workers *keep failing* after as many
-/// failures of any attempts.
+/// The number of failed first attempts that makes a worker suspect. Other workers *keep failing* after as
+/// many failures of any attempts.
 const SUSPECT_AFTER: u64 = 3;
 /// The number of different jobs that make it suspect even as retries. Those of a few bad jobs do not add up.
 const SUSPECT_AFTER_JOBS: usize = 16;
-/// How often a worker reads its replica during an offer, because a push behind the offered job does not wake it.
+/// How often a worker reads its replica during an offer, because a push behind the offered job does not wake
+/// it.
 const RECHECK: Duration = Duration::from_millis(10);
 const MAX_OFFER_PAUSE: Duration = Duration::from_secs(16);
 const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(30);

@@ -13,8 +13,8 @@ use devts_store::StoreError;
 use devts_store::internal::network::scale_timeout;
 use std::time::Duration;
 
-/// For how long a job is offered on a local network. It exceeds the delay with which pacing lets the loser of a
-/// race claim.
+/// For how long a job is offered on a local network. It exceeds the delay with which pacing lets the loser of
+/// a race claim.
 const OFFER: Duration = Duration::from_millis(250);
 
 /// What an attempt shows about its worker.

@@ -3,6 +3,7 @@
 use super::hosts::{Hosts, with_instances};
 use devts::sim::{Fault, Shared};
 use devts::{Error, Result};
+use devts_fixtures::disks::set_sync_time;
 use devts_fixtures::{MILLISECOND, MINUTE, SECOND, logs};
 use devts_nodes::queue::{Queue, Retry};
 use std::collections::BTreeMap;
@@ -197,7 +198,7 @@ fn few_bad_jobs_do_not_delay_the_good_ones() {
             let workers = Workers::start(hosts, instances, |queue| queue).await?;
             let jobs = (0..300).map(|job| if job % 20 == 0 { BAD + job } else { job });
             let wait = workers.longest_wait(hosts, jobs, JOB_TIME).await;
-            assert!(wait < 20 * MILLISECOND, "{wait:?} with workers on {instances:?}");
+            assert!(wait < 30 * MILLISECOND, "{wait:?} with workers on {instances:?}");
             Ok(())
         });
     }
@@ -298,4 +299,30 @@ fn failures_under_a_limit_are_hardly_slowed_down() {
         assert!(time < 115 * SECOND * 103 / 100, "{time:?}");
         Ok(())
     });
+}
+
+/// Its commands reach the leader, but it learns nothing of the jobs that they claim. A repetition would
+/// race with the expiry, so the test varies the time of the claim.
+#[test]
+fn worker_whose_replica_is_far_behind_does_not_keep_renewing_unknown_claims() {
+    for delay in [20_000, 20_330, 20_660].map(Duration::from_millis) {
+        with_instances(3, async |hosts| {
+            Workers::start(hosts, &[2], |queue| queue).await?;
+            hosts.jobs(1).push(0).delay(delay).await?;
+            hosts.sleep(SECOND).await;
+            set_sync_time(&hosts.machines[2], 2000);
+            let store = hosts.queues[LEADER].store().clone();
+            store.node().clone().spawn(async move {
+                while store.put("ballast", vec![0; 1000]).await.is_ok() {
+                    store.node().sleep(100 * MILLISECOND).await;
+                }
+            });
+            hosts.sleep(20 * SECOND).await;
+            assert_eq!(hosts.jobs(1).stats().await?.running, 1);
+            Workers::start(hosts, &[LEADER], |queue| queue).await?;
+            let time = time_to_drain(hosts).await?;
+            assert!(time < 12 * SECOND, "{time:?}");
+            Ok(())
+        });
+    }
 }

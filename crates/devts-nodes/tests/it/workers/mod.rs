@@ -1,4 +1,5 @@
-//! Running jobs: instances without workers, broken hosts, retries, throttling, fan-outs, blocking code, and warnings.
+//! Running jobs: instances without workers, broken hosts, retries, throttling, fan-outs, blocking code, and
+//! warnings.
 
 mod blocking;
 mod broken_hosts;
