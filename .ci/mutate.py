@@ -192,7 +192,7 @@ def check(root):
     for mutation in TESTED:
         name = mutation[5].split()[-1]
         directory = directory_of(mutation[5])
-        if not any(re.search(rf"fn {name}[(<]|=> {name},", file.read_text()) for file in (root / directory).rglob("*.rs")):
+        if not any(re.search(rf"fn {name}[(<]", file.read_text()) for file in (root / directory).rglob("*.rs")):
             problems.append(f"{mutation[0]}: there is no test {name} in {directory}")
     page = (root / PAGE.relative_to(ROOT)).read_text()
     if updated(page, {}) != page:

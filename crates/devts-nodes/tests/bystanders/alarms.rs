@@ -19,7 +19,7 @@ const NOTICEABLE_DELAY: Duration = Duration::from_millis(40);
 pub(super) fn violations(plan: &Plan, culprit: Option<Culprit>, record: &Record) -> Vec<String> {
     let is_flooded = |instance| culprit.is_some() && is_flooded(plan, instance);
     let absences = record.probes.absences.iter().filter(|absence| !is_flooded(absence.instance));
-    let mut violations = Vec::from_iter(absences.filter_map(|absence| unfounded(absence, record)));
+    let mut violations = Vec::from_iter(absences.filter_map(|absence| unfounded(plan, absence, record)));
     violations.extend(record.culprit.episodes.iter().filter_map(never_catches_up));
     violations.extend(too_few_serve(plan, record));
     violations.extend(serves_stale_data(plan, record));
@@ -81,7 +81,7 @@ fn wrong_blame(plan: &Plan, culprit: Option<Culprit>, record: &Record) -> Option
 }
 
 /// An absence needs an episode of its own instance, and ends soon after it, for good.
-fn unfounded(absence: &Absence, record: &Record) -> Option<String> {
+fn unfounded(plan: &Plan, absence: &Absence, record: &Record) -> Option<String> {
     let Absence { instance, left, returned, reason } = absence;
     let last = returned.unwrap_or(record.ended);
     let episodes = record.culprit.episodes.iter().filter(|episode| episode.instance == *instance);
@@ -93,7 +93,8 @@ fn unfounded(absence: &Absence, record: &Record) -> Option<String> {
     let has_returned_before = |earlier: &Absence| {
         earlier.instance == *instance && earlier.returned.is_some_and(|at| episode.ended < at && at < *left)
     };
-    if record.probes.absences.iter().any(has_returned_before) {
+    // An instance that thaws passes its probes until it has learned what it has missed.
+    if plan.kind != Kind::Freeze && record.probes.absences.iter().any(has_returned_before) {
         return Some(format!("{described}, although it had just passed its probe again"));
     }
     // The absence continues if the next episode begins before the instance has to be back.

@@ -72,16 +72,18 @@ async fn episode(service: &Service, instance: usize, cause: impl Future<Output =
     Episode { instance, began, ended, caught_up: catch_up(service, instance).await }
 }
 
-/// Waits until the store, the handler and the journal of an instance respond within a second.
+/// Waits until the stores, the handler and the journals of an instance respond within a second.
 async fn catch_up(service: &Service, instance: usize) -> Option<Duration> {
     let deadline = service.now() + CATCH_UP_LIMIT;
     while service.now() < deadline {
         let started = service.now();
         // The request of each peer waits for the backlog of that peer's events.
         let requests = (0..service.size()).map(|via| (via, Operation::to(instance, Way::Request)));
-        let calls = requests.chain([Way::Command, Way::Event].map(|way| (instance, Operation::of(way))));
-        let outcomes = join_all(calls.map(|(via, operation)| service.call(via, operation, None))).await;
-        if outcomes.iter().all(|outcome| *outcome == Outcome::Served) && service.now() < started + SECOND {
+        let ways = [Way::Command, Way::Event, Way::Job, Way::Kv, Way::Stream];
+        let calls = requests.chain(ways.map(|way| (instance, Operation::to(instance, way))));
+        let calls =
+            calls.map(|(via, operation)| timeout(&service.world, SECOND, service.call(via, operation, None)));
+        if join_all(calls).await.iter().all(|outcome| *outcome == Some(Outcome::Served)) {
             return Some(service.now());
         }
         service.sleep_until(started + SECOND).await;

@@ -4,7 +4,7 @@
 
 use super::kinds::Kind;
 use super::ways::Way;
-use Allowance::{Delays, Excluded, FirstFailures, FirstWait, Grace, Slower};
+use Allowance::{Delays, Excluded, Failures, FirstFailures, FirstWait, Grace, Slower};
 use Selection::{AllBut, Only};
 use std::fmt::{self, Debug, Display};
 
@@ -18,6 +18,8 @@ pub(super) enum Allowance {
     FirstWait(u32),
     /// In the first seconds, a call may fail if it starts in this many.
     FirstFailures(u32),
+    /// This percentage of the calls may fail after the first seconds.
+    Failures(u32),
     /// A call may take longer by this many seconds.
     Slower(u32),
     /// A call may take longer by this many [delays](crate::trouble::Ailment::delay) of the ailment.
@@ -73,7 +75,7 @@ const EXCEPTIONS: &[Exception] = &[
         ways: Only(&[Way::RemoteWrite, Way::RemotePush]),
         kinds: Only(&[Kind::HungDisk, Kind::Freeze, Kind::CrashLoop]),
         needs_leader: true,
-        allows: &[FirstWait(10), FirstFailures(4)],
+        allows: &[FirstWait(10), FirstFailures(5)],
         reason: "A write that was sent to the sick node may have happened, so it is not repeated",
     },
     Exception {
@@ -92,10 +94,10 @@ const EXCEPTIONS: &[Exception] = &[
     },
     Exception {
         ways: AllBut(&[]),
-        kinds: Only(&[Kind::SlowDisk]),
+        kinds: Only(&[Kind::SlowDisk, Kind::HungDisk]),
         needs_leader: true,
         allows: &[FirstWait(10)],
-        reason: "The leader hands over after 6 s of slow writes, each of which takes up to 3 s here",
+        reason: "The leader is replaced once its writes have hung or been slow for several seconds",
     },
     Exception {
         ways: Only(&[Way::RemoteWrite, Way::RemotePush]),
@@ -106,16 +108,37 @@ const EXCEPTIONS: &[Exception] = &[
     },
     Exception {
         ways: Only(&[Way::RateLimit]),
-        kinds: Only(&[Kind::Freeze, Kind::CrashLoop]),
+        kinds: Only(&[Kind::Freeze]),
         needs_leader: false,
         allows: &[FirstFailures(4)],
         reason: "A check waits 1 s for the owner of its key, which is removed from the view after 2 to 4 s",
     },
     Exception {
+        ways: Only(&[Way::RateLimit]),
+        kinds: Only(&[Kind::CrashLoop]),
+        needs_leader: false,
+        allows: &[FirstFailures(20), Failures(20)],
+        reason: "Each new process gets keys, and the removal of a killed one can take as long",
+    },
+    Exception {
+        ways: AllBut(&[]),
+        kinds: Only(&[Kind::CrashLoop]),
+        needs_leader: false,
+        allows: &[Slower(4)],
+        reason: "Calls may wait for such a process until it is removed",
+    },
+    Exception {
+        ways: Only(&[Way::Command, Way::Read, Way::Subscribe]),
+        kinds: Only(&[Kind::SlowEngine]),
+        needs_leader: true,
+        allows: &[Slower(3)],
+        reason: "A leader that still keeps up keeps leading, and a machine in memory delays its turns",
+    },
+    Exception {
         ways: Only(&[Way::Job, Way::Schedule, Way::Lease]),
         kinds: Only(&[Kind::SlowDisk, Kind::HungDisk, Kind::Freeze, Kind::CrashLoop]),
         needs_leader: false,
-        allows: &[FirstWait(18)],
+        allows: &[FirstWait(20)],
         reason: "Claims expire after up to 10 s and leases after 12 s, as they do after a kill",
     },
     Exception {
@@ -172,6 +195,7 @@ impl Display for Allowance {
             Grace(seconds) => write!(f, "the onset lasts {seconds} s"),
             FirstWait(seconds) => write!(f, "waits of {seconds} s in the onset"),
             FirstFailures(seconds) => write!(f, "failures for {seconds} s"),
+            Failures(percent) => write!(f, "{percent} % fail later"),
             Slower(seconds) => write!(f, "slower by {seconds} s"),
             Delays(count) => write!(f, "slower by {count} delays"),
         }

@@ -81,7 +81,8 @@ fn broken_terms(
         }
     }
     let margin = if operation.way == Way::Request { SECOND / 5 } else { SECOND / 2 + operation.way.jitter() };
-    let claim = Claim { percent: 99, limit: Some(reference + margin + terms.delay) };
+    let claim =
+        Claim { percent: 100 - terms.failures as usize, limit: Some(reference + margin + terms.delay) };
     vec![
         costly_onset(&onset, episode, &terms),
         claim.broken_by(&sickness).map(|rule| format!("after the onset, {rule}")),
@@ -107,7 +108,8 @@ fn costly_onset(calls: &[&Call], episode: &Episode, terms: &Terms) -> Option<Str
     ))
 }
 
-/// Returns whether a call is no bystander of a caller or of an ordinary day, because of where or when it runs.
+/// Returns whether a call is no bystander of a caller or of an ordinary day, because of where or when it
+/// runs.
 fn is_victim(plan: &Plan, episodes: &[Episode], operation: Operation, routed: &RoutedCall) -> bool {
     let RoutedCall { via, call } = routed;
     let uses_engine_of =

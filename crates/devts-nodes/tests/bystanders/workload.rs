@@ -90,7 +90,8 @@ fn mean_gap(plan: &Plan, way: Way, origin: Option<usize>) -> Duration {
         Way::Read if !is_light(plan) => machine_gap,
         Way::Request if !is_light(plan) => handler_gap(80),
         Way::Event if !is_light(plan) => handler_gap(20),
-        // A slow disk can delay the confirmations of other instances only while it writes an event of its own.
+        // A slow disk can delay the confirmations of other instances only while it writes an event of its
+        // own.
         Way::Event if origin == Some(plan.origin) && plan.culprit.disturbs_disks() => SECOND / 2,
         Way::Event | Way::Login | Way::Job => 2 * SECOND,
         _ if way.is_from_outside() => SECOND,

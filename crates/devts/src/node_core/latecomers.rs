@@ -1,7 +1,7 @@
 //! Finds the members that keep confirming events far later than their peers, and so delay every `everywhere`.
 //!
-//! Such a member has a bad link or too little CPU time, which it cannot notice itself. Only one round is timed
-//! at a time, so a single stall counts once, however many rounds it delays.
+//! Such a member has a bad link or too little CPU time, which it cannot notice itself. Only one round is
+//! timed at a time, so a single stall counts once, however many rounds it delays.
 
 use devts_proto::Life;
 use devts_proto::sorted::SortedMap;
