@@ -55,7 +55,7 @@ const EXCEPTIONS: &[Exception] = &[
         kinds: AllBut(&[Kind::PausedReaders]),
         needs_leader: false,
         allows: &[Excluded],
-        reason: "It is costly, and only this culprit has a link of limited bandwidth. `Download` covers channels",
+        reason: "It is costly, and no other run limits the bandwidth. `Download` covers channels",
     },
     Exception {
         ways: Only(&[Way::ByKey, Way::Event]),

@@ -115,9 +115,9 @@ impl RemoteStore {
     /// retried only if it was definitely not applied, so a write that is in flight when its node crashes
     /// still fails, and [may have happened](RemoteStore::may_have_happened).
     ///
-    /// If the node is slow or refuses a call, the client checks the status of all nodes. It
-    /// moves to the leader if that can serve, and otherwise from a replica that is behind to one that can
-    /// serve. Pending reads and refused calls move with it. An overload of the whole store does not move it.
+    /// If the node is slow or refuses a call, the client checks the status of all nodes. It moves to the
+    /// leader if that can serve, and otherwise from a replica that is behind to one that can serve. Pending
+    /// reads and refused calls move with it. An overload of the whole store does not move it.
     ///
     /// ```no_run
     /// use devts_store::{RemoteStore, Store};

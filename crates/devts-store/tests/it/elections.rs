@@ -222,7 +222,7 @@ fn split_votes(seeds: Range<u64>, freeze: impl Fn(u32) -> Duration) -> Vec<Durat
             Ok(())
         });
     }
-    println!("{} freezes have cost a second election", split.len());
+    eprintln!("{} freezes have cost a second election", split.len());
     split
 }
 

@@ -60,9 +60,9 @@ impl Yielding {
         let Ok(competition) = read_competition(context, worker).await else { return Permit::Any };
         streak.observe(competition.totals);
         if streak.take_contrast() {
-            let text = "the worker leaves its jobs to other workers, because its last attempts have all failed \
-                        while theirs complete. Unless these jobs are at fault, check what the handler needs \
-                        from this host. The worker returns by itself";
+            let text = "the worker leaves its jobs to other workers, because its last attempts have all \
+                        failed while theirs complete. Unless these jobs are at fault, check what the \
+                        handler needs from this host. The worker returns by itself";
             context.warn("yields", text);
         }
         streak.permit(&competition, node.now())

@@ -53,8 +53,8 @@ fn check(mut fleet: Fleet) -> Result {
     let failures: u64 = fleet.call(PUSHER, "failures")?.parse()?;
     let dead: u64 = fleet.call(PUSHER, "dead")?.parse()?;
     say(format_args!(
-        "{in_time} of {COUNTED_JOBS} jobs have completed within {IN_TIME:?}. In all, {failures} attempts have \
-         failed, and there are {dead} dead letters"
+        "{in_time} of {COUNTED_JOBS} jobs have completed within {IN_TIME:?}. In all, {failures} attempts \
+         have failed, and there are {dead} dead letters"
     ));
     require(failures > 0, "the broken host has run no job")?;
     require(10 * in_time >= 9 * COUNTED_JOBS && dead == 0, "the broken host has held up the queue")
