@@ -3,6 +3,7 @@
 //! Blocking work takes no virtual time, except for its writes. `Hardware` is a runtime that also delays the
 //! completion of a disk job by the time that the engine has spent in it, and for as long as the disk hangs.
 
+use super::store_core::StoreCore;
 use devts::rt::{BoxFuture, Disk, Runtime, Transport};
 use devts::sim::{Fault, Machine, Shared, World};
 use devts_fixtures::cpu::Cpu;
@@ -118,9 +119,8 @@ impl Hardware {
         })
     }
 
-    /// Returns the runtime of the store, whose tasks run on its own core.
-    pub(super) fn for_store_in_memory(&self) -> Cpu {
-        self.store_core.clone().on(self.clone())
+    pub(super) fn for_store_in_memory(&self) -> StoreCore {
+        StoreCore { cpu: self.store_core.clone().on(self.clone()), hardware: self.clone() }
     }
 }
 

@@ -31,6 +31,7 @@ mod service;
 mod shop;
 mod simulation;
 mod store;
+mod store_core;
 mod terms;
 mod trouble;
 mod ways;
