@@ -89,6 +89,7 @@ fn queue_imports_only_the_public_api_of_the_store() {
         "attempt::",
         "escape_controls",
         "hash::",
+        "network::scale_timeout;",
         "sync::",
         "urgent;",
         "{Effect, MachineCallError, call_machine};",
