@@ -215,7 +215,11 @@ impl Plan {
             }
             Kind::PausedReaders => Culprit::PausedReaders { from: peer, readers: between(rng, 14..=18) },
             Kind::IdleWaiters => Culprit::IdleWaiters { tasks: between(rng, 300..=600) },
-            Kind::NightlyBatch => Culprit::Batch { at_once: between(rng, 4..=32) },
+            Kind::NightlyBatch => {
+                // The manual advises less than a second of work in progress.
+                let advised = rate(self.machine_cost(self.slowest()), 100);
+                Culprit::Batch { at_once: between(rng, 4..=32).min(advised) }
+            }
             _ => Culprit::Trouble { trouble: draw_trouble(kind, rng), begins: seconds(rng, 2..=12) },
         }
     }
