@@ -63,7 +63,7 @@ fn random_operations_on_a_queue_agree_with_a_model() {
             let end = driver.run.now() + DURATION;
             while driver.run.now() < end {
                 driver.step().await?;
-                driver.run.sleep(SECOND / 8).await;
+                driver.settle().await;
                 driver.compare().await?;
             }
             Ok(())
@@ -95,6 +95,17 @@ impl Driver {
             self.model.start_due_jobs();
         }
         Ok(())
+    }
+
+    /// Waits for the effects of a step. A worker that has failed first offers a job to the others, and those
+    /// may have failed too.
+    async fn settle(&self) {
+        let deadline = self.run.now() + 2 * SECOND;
+        let running = self.model.in_state(State::Running).count();
+        self.run.sleep(SECOND / 8).await;
+        while self.calls.with(|calls| calls.len()) < running && self.run.now() < deadline {
+            self.run.sleep(SECOND / 8).await;
+        }
     }
 
     fn start_workers(&self, at: usize) -> Workers {
