@@ -7,12 +7,11 @@ use super::shop::{BLOCKS_PER_MIB, Download, Quote, Restocked, request_outcome};
 use super::store;
 use super::ways::{Operation, Way};
 use super::web::{KEYS, NUMBERS};
-use devts::errors::RequestError;
 use devts::toolkit::to_cbor;
 use devts::{Bytes, Channel, Result};
 use devts_fixtures::SECOND;
 use devts_fixtures::load::Outcome;
-use devts_store::RemoteStore;
+use devts_fixtures::store::workload::remote_outcome;
 use std::sync::Arc;
 use std::time::Duration;
 use tower_sessions::Session;
@@ -21,13 +20,6 @@ const BULK_BLOCKS: u32 = 8 * BLOCKS_PER_MIB;
 
 fn outcome<T, E>(result: std::result::Result<T, E>) -> Outcome {
     if result.is_ok() { Outcome::Served } else { Outcome::OtherError }
-}
-
-fn remote_outcome<T>(result: std::result::Result<T, RequestError>) -> Outcome {
-    match result {
-        Err(error) if RemoteStore::may_have_happened(&error) => Outcome::Unknown,
-        result => request_outcome(result),
-    }
 }
 
 impl Service {

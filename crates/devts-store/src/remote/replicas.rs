@@ -20,9 +20,10 @@ use std::time::Duration;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a client whose requests are slow or refused looks for a better node.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
-/// A request that succeeds after this time is a reason for a review too, but for fewer of them. On a distant
-/// client, all requests take that long.
+/// A request that succeeds is sluggish if it takes longer than this.
 const SLUGGISH: Duration = Duration::from_millis(25);
+/// How often sluggish requests cause a review. It is longer, because all requests of a distant client are
+/// sluggish.
 const SLUGGISH_REVIEW_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What a node has reported. The order of the fields makes the most suitable node the greatest.
@@ -59,9 +60,8 @@ type Search = BoxFuture<'static, Vec<Rating>>;
 pub(super) struct Replicas {
     pub(super) kind: String,
     current: Mutex<Option<NodeId>>,
-    /// When a request may next look for a better node. One does so on behalf of all.
-    next_review: Mutex<Duration>,
-    next_sluggish_review: Mutex<Duration>,
+    /// When a request last started to look for a better node. One does so on behalf of all.
+    last_review: Mutex<Option<Duration>>,
     /// The searches in progress, by their candidates.
     searches: Mutex<SortedMap<Vec<NodeId>, WeakShared<Search>>>,
     /// Dropping this stops the guest that was joined for this client.
@@ -73,8 +73,7 @@ impl Replicas {
         Replicas {
             kind,
             current: Mutex::default(),
-            next_review: Mutex::default(),
-            next_sluggish_review: Mutex::default(),
+            last_review: Mutex::default(),
             searches: Mutex::default(),
             _guest: guest,
         }
@@ -96,28 +95,43 @@ impl Replicas {
         Some(node)
     }
 
-    /// Makes the next request choose anew, unless the client has already moved from `node`.
+    /// Clears the current node if it is `node`, so that the next request selects one.
     pub(super) fn leave(&self, node: NodeId) {
         self.current().take_if(|current| *current == node);
     }
 
-    /// Makes the next request choose anew.
+    /// Clears the current node, so that the next request selects one.
     pub(super) fn leave_current(&self) {
         *self.current() = None;
     }
 
-    /// Moves the client to a leader that is as suitable as any node, or away from a node that reports that it
-    /// cannot serve. Does nothing if another request has just done so.
+    /// Looks for a better node, unless another request has just done so.
     pub(super) async fn review(&self, cluster: &Cluster, failed: &SortedSet<NodeId>) {
-        if !take_turn(&self.next_review, REVIEW_INTERVAL, cluster.now()) {
-            return;
+        if self.start_review(REVIEW_INTERVAL, cluster.now()) {
+            self.move_to_better_node(cluster, failed).await;
         }
+    }
+
+    /// Records the start of a review, unless the last one started within `interval`. Returns whether it did.
+    fn start_review(&self, interval: Duration, now: Duration) -> bool {
+        let mut last_review = lock(&self.last_review);
+        let is_due = last_review.is_none_or(|last| now >= last + interval);
+        if is_due {
+            *last_review = Some(now);
+        }
+        is_due
+    }
+
+    /// Moves the client to a leader that is as suitable as any node, or away from a node that reports that it
+    /// cannot serve.
+    async fn move_to_better_node(&self, cluster: &Cluster, failed: &SortedSet<NodeId>) {
         let ratings = self.search(cluster, self.candidates(cluster, failed)).await;
         let Some(best) = ratings.iter().max() else { return };
         let mut current = self.current();
         let is_current_unfit =
             ratings.iter().any(|rating| Some(rating.node) == *current && !rating.can_serve);
-        // A leader that cannot serve is no better than silence, unless its followers cannot serve either.
+        // If no node can serve, the client returns to the leader, but only if a follower has responded too.
+        // Otherwise it could leave a healthy follower that has merely missed this search.
         let is_better =
             if best.can_serve { best.leads || is_current_unfit } else { best.leads && ratings.len() > 1 };
         if is_better {
@@ -128,10 +142,11 @@ impl Replicas {
     /// Records the time of a request that the node has served. A leader with a slow disk hands over and keeps
     /// serving, so only such times show that the client should follow the leadership.
     pub(super) fn served(self: &Arc<Replicas>, time: Duration, cluster: &Cluster) {
-        if time > SLUGGISH && take_turn(&self.next_sluggish_review, SLUGGISH_REVIEW_INTERVAL, cluster.now()) {
+        if time > SLUGGISH && self.start_review(SLUGGISH_REVIEW_INTERVAL, cluster.now()) {
             let replicas = self.clone();
             let client = cluster.clone();
-            untraced(|| cluster.spawn(async move { replicas.review(&client, &SortedSet::new()).await }));
+            let review = async move { replicas.move_to_better_node(&client, &SortedSet::new()).await };
+            untraced(|| cluster.spawn(review));
         }
     }
 
@@ -167,16 +182,6 @@ impl Replicas {
         searches.insert(candidates, search.downgrade().expect("the search has not been polled"));
         search
     }
-}
-
-/// Returns whether the time in `next` has come, and if so, moves it to `interval` from now.
-fn take_turn(next: &Mutex<Duration>, interval: Duration, now: Duration) -> bool {
-    let mut next = lock(next);
-    let is_due = now >= *next;
-    if is_due {
-        *next = now + interval;
-    }
-    is_due
 }
 
 /// Returns the ratings of the nodes that respond. A leader that can serve makes the others irrelevant.

@@ -64,13 +64,13 @@ impl Latecomers {
         let mut members = Vec::new();
         let mut counts = Vec::new();
         for &(member, time) in times {
-            let usual =
-                of_most_peers(times, member).filter(|usual| time > (*usual * FACTOR).max(*usual + MARGIN));
-            let history = earlier.get(&member).map_or(0, |history| history << 1) | u64::from(usual.is_some());
+            let usual = of_most_peers(times, member).unwrap_or(time);
+            let is_late = time > (usual * FACTOR).max(usual + MARGIN);
+            let history = earlier.get(&member).map_or(0, |history| history << 1) | u64::from(is_late);
             self.histories.insert(member, history);
             counts.push((member, history.count_ones()));
             if history.count_ones() >= LATE_ROUNDS {
-                members.push(Latecomer { member, times: usual.map(|usual| (time, usual)) });
+                members.push(Latecomer { member, times: is_late.then_some((time, usual)) });
             }
         }
         members.retain(|late| {

@@ -2,9 +2,10 @@
 
 use super::stores::checked;
 use crate::load::Outcome;
+use devts::errors::RequestError;
 use devts::sim::{Faults, Place, Run, Shared, Sim, seeds};
 use devts::{Builder, Result};
-use devts_store::{Machine, Store, StoreError};
+use devts_store::{Machine, RemoteStore, Store, StoreError};
 use std::time::Duration;
 
 /// Runs a workload without random faults, and fails the test unless it completes within `seconds`.
@@ -68,6 +69,16 @@ pub fn outcome<T>(result: std::result::Result<T, StoreError>) -> Outcome {
         Ok(_) => Outcome::Served,
         Err(StoreError::Busy) => Outcome::Busy,
         Err(StoreError::Unknown | StoreError::Stopped) => Outcome::Unknown,
+        Err(_) => Outcome::OtherError,
+    }
+}
+
+/// Like [`outcome`], for a call of a [`RemoteStore`].
+pub fn remote_outcome<T>(result: std::result::Result<T, RequestError>) -> Outcome {
+    match result {
+        Ok(_) => Outcome::Served,
+        Err(RequestError::Busy { .. }) => Outcome::Busy,
+        Err(error) if RemoteStore::may_have_happened(&error) => Outcome::Unknown,
         Err(_) => Outcome::OtherError,
     }
 }

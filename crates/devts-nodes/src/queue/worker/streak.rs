@@ -12,6 +12,7 @@
 use crate::queue::machine::command::{Outcome, Report};
 use crate::queue::machine::inspect::{Competition, Totals};
 use crate::queue::report::JobId;
+use devts::toolkit::Backoff;
 use std::time::Duration;
 
 /// The number of failed first attempts that makes a worker suspect. Other workers *keep failing* after as
@@ -61,9 +62,8 @@ struct Others {
 }
 
 /// Whether this worker has failed where the others succeed.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Contrast {
-    #[default]
     None,
     /// This worker has failed, and the others have not kept failing since.
     Possible,
@@ -71,7 +71,6 @@ enum Contrast {
     Seen,
 }
 
-#[derive(Default)]
 pub(super) struct Streak {
     /// For how long a job is offered.
     offer: Duration,
@@ -83,15 +82,29 @@ pub(super) struct Streak {
     others: Others,
     contrast: Contrast,
     offering_since: Option<Duration>,
-    offer_pause: Duration,
+    offer_pauses: Backoff,
     next_offer: Duration,
     probe_interval: Duration,
+    longer_probe_intervals: Backoff,
     next_probe: Duration,
 }
 
 impl Streak {
     pub(super) fn new(offer: Duration, is_limited: bool) -> Streak {
-        Streak { offer, is_limited, offer_pause: offer, probe_interval: offer, ..Streak::default() }
+        Streak {
+            offer,
+            is_limited,
+            first_attempts: 0,
+            jobs: Vec::new(),
+            others: Others::default(),
+            contrast: Contrast::None,
+            offering_since: None,
+            offer_pauses: Backoff::new(2 * offer, MAX_OFFER_PAUSE),
+            next_offer: Duration::ZERO,
+            probe_interval: offer,
+            longer_probe_intervals: Backoff::new(2 * offer, MAX_PROBE_INTERVAL),
+            next_probe: Duration::ZERO,
+        }
     }
 
     pub(super) fn failed(&mut self, job: JobId, is_first_attempt: bool) {
@@ -128,7 +141,7 @@ impl Streak {
         if totals.completed > before.completed {
             self.others.failures = 0;
             self.others.has_completed_since_probe = true;
-            self.offer_pause = self.offer;
+            self.offer_pauses.reset();
             self.next_offer = Duration::ZERO;
             if self.contrast == Contrast::Possible {
                 self.contrast = Contrast::Seen;
@@ -183,15 +196,12 @@ impl Streak {
         match permit {
             Permit::Wait(_) => return,
             Permit::Any => {}
-            Permit::OfferExpired => {
-                self.offer_pause = MAX_OFFER_PAUSE.min(2 * self.offer_pause);
-                self.next_offer = now + self.offer_pause;
-            }
+            Permit::OfferExpired => self.next_offer = now + self.offer_pauses.next_delay(),
             Permit::Probe => {
                 self.next_probe = now + self.probe_interval;
                 // Workers that are only busy are no evidence, and a few bad jobs must not block this one.
                 if std::mem::take(&mut self.others.has_completed_since_probe) {
-                    self.probe_interval = MAX_PROBE_INTERVAL.min(2 * self.probe_interval);
+                    self.probe_interval = self.longer_probe_intervals.next_delay();
                 }
             }
         }

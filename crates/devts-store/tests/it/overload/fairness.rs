@@ -10,7 +10,7 @@ use devts_fixtures::disks::{hang_once, set_sync_time};
 use devts_fixtures::load::{Outcome, offer};
 use devts_fixtures::store::hosts::with_hosts;
 use devts_fixtures::store::ledger::COSTLY;
-use devts_fixtures::store::workload::outcome;
+use devts_fixtures::store::workload::{outcome, remote_outcome};
 use devts_store::RemoteStore;
 use futures_util::future::{Either, join, join_all, select};
 use futures_util::{StreamExt, stream};
@@ -137,7 +137,7 @@ fn flood_of_reads_at_a_server_spares_its_clients_and_the_other_replicas() {
         let client = RemoteStore::new(stores[1].node(), stores[0].node().id());
         let culprit = flood(world, 100, async || outcome(stores[0].read(|_| compute(SECOND / 25)).await));
         let call = async |number| match number % 2 {
-            0 => remote::outcome(client.get("key").await),
+            0 => remote_outcome(client.get("key").await),
             _ => outcome(stores[2].get("key").await),
         };
         assert_is_spared(world, culprit, call).await;
@@ -176,7 +176,7 @@ fn import_of_large_writes_spares_clients_and_the_other_replicas() {
         let value = vec![0; 100_000];
         let culprit = import(500, async || patient.put("key", &value).await);
         let call = async |number: usize| match number % 2 {
-            0 => remote::outcome(client.write(number.to_string(), Some("new".into()), None).await),
+            0 => remote_outcome(client.write(number.to_string(), Some("new".into()), None).await),
             _ => outcome(nodes[2].store.put(number.to_string(), "new").await),
         };
         assert_is_spared(world, culprit, call).await;

@@ -13,6 +13,7 @@ use devts_fixtures::disks::set_sync_time;
 use devts_fixtures::load::{Outcome, offer};
 use devts_fixtures::store::hosts::with_hosts;
 use devts_fixtures::store::ledger::COSTLY;
+use devts_fixtures::store::workload::remote_outcome;
 use devts_store::{RemoteStore, status};
 use futures_util::future::{join, join_all, try_join_all};
 use std::cell::RefCell;
@@ -23,16 +24,7 @@ pub(crate) async fn connect(host: &Machine) -> Result<RemoteStore> {
 }
 
 pub(crate) async fn add_costly(store: &RemoteStore) -> Outcome {
-    outcome(store.apply("ledger", to_cbor(&Bytes::from(COSTLY)).unwrap().into()).await)
-}
-
-pub(super) fn outcome<T>(result: std::result::Result<T, RequestError>) -> Outcome {
-    match result {
-        Ok(_) => Outcome::Served,
-        Err(RequestError::Busy { .. }) => Outcome::Busy,
-        Err(error) if RemoteStore::may_have_happened(&error) => Outcome::Unknown,
-        Err(_) => Outcome::OtherError,
-    }
+    remote_outcome(store.apply("ledger", to_cbor(&Bytes::from(COSTLY)).unwrap().into()).await)
 }
 
 fn check(clients: usize, factor: u32) {
@@ -71,7 +63,7 @@ fn rush_neither_moves_a_client_back_and_forth_nor_multiplies_its_calls() {
                 if let Err(RequestError::Busy { to }) = result {
                     refusers.borrow_mut().push(to);
                 }
-                outcome(result)
+                remote_outcome(result)
             };
             let calls = offer(world, &[(factor * CAPACITY, 60)], add).await.0.len() as u64;
             let mut refusers = refusers.into_inner();
@@ -94,7 +86,7 @@ fn client_follows_the_leadership_away_from_a_slow_disk() {
         assert_eq!(add_costly(&store).await, Outcome::Served);
         set_sync_time(&hosts[leader(world, &nodes).await], 100);
         let command = to_cbor(&Bytes::from("cheap"))?;
-        let add = async |_| outcome(store.apply("ledger", command.clone().into()).await);
+        let add = async |_| remote_outcome(store.apply("ledger", command.clone().into()).await);
         let slowest = offer(world, &[(5, 30)], add).await.slowest_from(20);
         assert!(slowest < SECOND / 20, "{slowest:?}");
         Ok(())
