@@ -200,8 +200,8 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// Encoding the served state blocks the node, so a state above 2 MiB is only encoded for some of these
     /// comparisons. The others use the result of replaying the commands, which can reveal a divergence but
     /// never stops a node. A state above 32 MiB is only compared through replays. These cannot reveal a field
-    /// that is not serialized, so test the machine with [`Check`](crate::Check) while its state is
-    /// small.
+    /// that is not serialized, so test the machine with [`Check`](crate::Check) while its state is small.
+    /// That names a command which depends on such a field.
     ///
     /// It must not panic. If it does, each node stops with an error at this command. It resumes there once it
     /// runs a corrected binary, or after the command once an operator has set `DEVTS_SKIP` as the error says.

@@ -53,6 +53,10 @@ pub(crate) struct Input<'a> {
 }
 
 impl Input<'_> {
+    pub(super) fn command(&self) -> Option<&[u8]> {
+        self.command.as_deref()
+    }
+
     pub(super) fn apply_to(
         &self,
         state: &mut dyn AnyMachine,

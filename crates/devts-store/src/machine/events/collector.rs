@@ -1,8 +1,9 @@
 //! `Collector`: gathers the events of one call of `apply`.
 
+use super::debug_text::sorted_debug;
 use super::feeds::Feeds;
+use crate::machine::digest::Digester;
 use crate::machine::format::guard;
-use crate::support::hash::hash_bytes;
 use crate::support::sync::lock;
 use devts::Event;
 use devts::toolkit::write_cbor;
@@ -41,16 +42,18 @@ impl CollectedEvent {
     }
 
     fn describe(&self) -> String {
-        let mut encoded = Vec::with_capacity(self.len);
-        _ = self.event.write(&mut |bytes| encoded.extend_from_slice(bytes)); // it has been encoded before
-        format!("`{}` {:016x} for \"{}\"", self.event.name(), hash_bytes(&encoded), self.key.escape_ascii())
+        let mut digester = Digester::default();
+        let written = self.event.write(&mut |bytes| digester.push(bytes)); // it has been encoded before
+        let hash = written.map_or(0, |()| digester.finish().order);
+        format!("`{}` {hash:016x} for \"{}\"", self.event.name(), self.key.escape_ascii())
     }
 }
 
-/// Returns a text for the reply and the events of a command, by which tests compare the replicas.
+/// Returns a text for the reply and the events of a command, by which tests compare the replicas. It does not
+/// depend on the order of a `HashMap`.
 pub(crate) fn describe(reply: &dyn Debug, events: &[CollectedEvent]) -> String {
     let events = events.iter().map(|event| format!(", with the event {}", event.describe()));
-    format!("{reply:?}{}", String::from_iter(events))
+    sorted_debug(reply) + &String::from_iter(events)
 }
 
 /// The announcements in the order of their commands, or the reason why one of them has failed.

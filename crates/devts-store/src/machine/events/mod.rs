@@ -6,6 +6,7 @@
 
 pub(crate) mod announcer;
 pub(crate) mod collector;
+mod debug_text;
 pub(crate) mod feeds;
 
 use std::sync::Arc;

@@ -1,17 +1,17 @@
 //! `Check`: a linearizability checker for simulation tests. The Raft log supplies the order to verify, so no
 //! search is needed.
 
+mod reference;
+
 use super::Machine;
 use super::digest::Digest;
-use super::erased::{AnyReply, downcast_state};
+use super::erased::AnyReply;
 use super::events::announcer::Audit;
-use super::events::collector::{Collected, Collector, describe};
-use super::replay::{DecodedMachine, Effects, Input};
-use super::timers::PendingTimers;
+use super::events::collector::{Collected, describe};
+use super::replay::{DecodedMachine, Input};
 use crate::error::StoreError;
-use crate::support::hash::{hash_bytes, hash_words};
 use crate::support::sync::lock;
-use devts::codecs::Cbor;
+use reference::{Outcome, Reference, Step};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -22,12 +22,19 @@ use std::sync::{Arc, Mutex, MutexGuard};
 ///
 /// - After each command, every node has the same state, reply, events and pending timers as a reference
 ///   instance, even across restarts. So no timer is lost, and none fires twice.
+/// - No command depends on a field that is not serialized. Before each command, the reference state is encoded
+///   and decoded, and the command must have the same effect on that copy. A cache that `apply` rebuilds
+///   passes, and so does a field that only reads use. Above 64 KiB, only some commands get a copy, so keep the
+///   state of a test small.
 /// - A node omits no events of a command without sending `Lagged` to its subscribers, and repeats none unless
 ///   it has lost its Raft log.
 /// - Each command is applied at most once, and never after an error that says it was not applied.
 /// - A command or read that starts after another one has completed is ordered after it.
 /// - The commands of one node are applied in the order of their calls, unless one has waited for an upgrade
 ///   or for space.
+///
+/// States, replies and events may contain a `HashMap`. A `HashSet` in a state or an event is reported, because
+/// it is encoded like a list, in an order that differs between nodes.
 ///
 /// # Examples
 ///
@@ -54,11 +61,10 @@ pub struct Check<M: Machine>(Arc<Mutex<Record<M>>>);
 
 #[derive(Debug, Default)]
 struct Record<M> {
-    /// The reference instance. It applies each command when the first node does.
-    model: M,
-    model_timers: PendingTimers,
-    /// A hash of the state, the timers, the reply and the events after each command, by its index.
-    results: BTreeMap<u64, u64>,
+    /// The reference applies each command when the first node does.
+    reference: Reference<M>,
+    /// The digest of the reference's outcome of each command, by its index.
+    results: BTreeMap<u64, Digest>,
     /// The indexes of the commands that have announced an event.
     announcing: BTreeSet<u64>,
     /// For each command id, the highest index that any caller had seen when the call started.
@@ -90,16 +96,32 @@ impl<M: Machine> Record<M> {
         }
     }
 
-    /// Returns the hash for `results`.
-    fn apply_to_model(&mut self, input: &Input<'_>) -> Option<u64> {
-        let collector = Collector::of_everything();
-        let effects = input.apply_to(&mut self.model, &mut self.model_timers, Some(&collector));
-        let Effects { reply, .. } = effects.ok()?;
-        let events = collector.take().unwrap_or_default();
-        if !events.is_empty() {
-            self.announcing.insert(input.index);
-        }
-        Some(result(&self.model, &self.model_timers, &describe(&*reply, &events)))
+    /// Verifies the place of a command in the Raft log, when the first node has applied it.
+    fn verify_position(&mut self, id: u64, index: u64) {
+        let seen_at_start = self.seen_at_start.get(&id).copied();
+        let earlier = self.applied_at.insert(id, index);
+        self.verify(earlier.is_none(), || format!("command {index} was already applied at {earlier:?}"));
+        self.verify(seen_at_start < Some(index), || {
+            format!(
+                "command {index} is ordered before index {seen_at_start:?}, which completed before it started"
+            )
+        });
+        self.verify_order(id, index);
+        let has_failed = self.definitely_failed.contains(&id);
+        self.verify(!has_failed, || format!("command {index} was applied after it had definitely failed"));
+    }
+
+    fn verify_outcome(&mut self, index: u64, Outcome { digest, outputs }: &Outcome) {
+        let expected = self.results[&index];
+        self.verify(digest.content == expected.content, || {
+            format!("two nodes differ after command {index}: {outputs}")
+        });
+        self.verify(digest.order == expected.order, || {
+            format!(
+                "two nodes differ after command {index}, but only in the order of a list or a set in their \
+                 state. Replace a `HashSet` with a `BTreeSet`, and do not iterate over a `HashMap` in `apply`"
+            )
+        });
     }
 
     fn verify_order(&mut self, id: u64, index: u64) {
@@ -128,7 +150,7 @@ impl<M: Machine> Check<M> {
     ///
     /// Use it with `Sim::eventually` to check that all timers fire.
     pub fn pending_timers(&self) -> usize {
-        self.lock().model_timers.len()
+        self.lock().reference.pending_timers()
     }
 
     fn lock(&self) -> MutexGuard<'_, Record<M>> {
@@ -184,29 +206,20 @@ impl<M: Machine> Verifier for Check<M> {
             Ok(events) => events,
             Err(why) => return self.fail(why),
         };
+        let outcome = Outcome::new(machine.state.encode().ok(), &machine.timers, describe(reply, events));
         let mut record = self.lock();
-        let outputs = describe(reply, events);
-        let result = result(downcast_state::<M>(&*machine.state), &machine.timers, &outputs);
-        if !record.results.contains_key(&index) {
-            let Some(expected) = record.apply_to_model(input) else { return };
-            record.results.insert(index, expected);
-            let seen_at_start = record.seen_at_start.get(&id).copied();
-            let earlier = record.applied_at.insert(id, index);
-            record
-                .verify(earlier.is_none(), || format!("command {index} was already applied at {earlier:?}"));
-            record.verify(seen_at_start < Some(index), || {
-                format!(
-                    "command {index} is ordered before index {seen_at_start:?}, which completed before it started"
-                )
-            });
-            record.verify_order(id, index);
-            let has_failed = record.definitely_failed.contains(&id);
-            record.verify(!has_failed, || {
-                format!("command {index} was applied after it had definitely failed")
-            });
+        if record.results.contains_key(&index) {
+            return record.verify_outcome(index, &outcome);
         }
-        let is_same = record.results[&index] == result;
-        record.verify(is_same, || format!("two nodes differ after command {index}: {outputs}"));
+        let Ok(Step { digest, has_events, violation }) = record.reference.apply(input) else { return };
+        record.results.insert(index, digest);
+        if has_events {
+            record.announcing.insert(index);
+        }
+        record.verify_position(id, index);
+        // If this node differs too, a restart is not the cause.
+        record.verify_outcome(index, &outcome);
+        record.violation = record.violation.take().or(violation);
     }
 
     fn audit(&self) -> Box<dyn Audit> {
@@ -262,10 +275,4 @@ impl<M: Machine> Audit for Subscriber<M> {
     fn on_history_lost(&mut self) {
         self.received = 0;
     }
-}
-
-fn result<M: Machine>(state: &M, timers: &PendingTimers, outputs: &str) -> u64 {
-    let state = postcard::to_allocvec(&Cbor(state)).unwrap_or_default();
-    let timers = timers.extend_digest(Digest::default()).content;
-    hash_words(&[hash_bytes(&state), timers, hash_bytes(outputs.as_bytes())])
 }

@@ -1,0 +1,164 @@
+//! `Reference`: the instance of a state machine with which a [`Check`](super::Check) compares the nodes.
+//!
+//! It also applies each command to copies of itself that were encoded and decoded, as in a restart. Comparing
+//! them after the command, instead of before it, reveals only the fields that matter. A cache that `apply`
+//! rebuilds makes no difference.
+
+use crate::machine::Machine;
+use crate::machine::digest::Digest;
+use crate::machine::events::collector::{Collector, describe};
+use crate::machine::format::{decode, encode, guard, visit_names};
+use crate::machine::replay::Input;
+use crate::machine::timers::PendingTimers;
+use crate::support::hash::{hash_bytes, hash_words};
+use bytes::Bytes;
+use std::cell::OnceCell;
+
+/// Up to this size, each command gets a new copy. A larger state is decoded proportionally less often.
+const SMALL_STATE_BYTES: usize = 64 << 10;
+/// One copy lasts for about this many commands, because a cache that is rebuilt in part fails only later.
+const COMMANDS_PER_LASTING_COPY: u64 = 8;
+
+/// What a command has left behind on one instance.
+pub(super) struct Outcome {
+    /// The digest of the state, the timers, the reply and the events.
+    pub(super) digest: Digest,
+    /// The reply and the events, as text.
+    pub(super) outputs: String,
+}
+
+impl Outcome {
+    /// The state is `None` if it cannot be encoded, which the store itself reports.
+    pub(super) fn new(state: Option<Bytes>, timers: &PendingTimers, outputs: String) -> Outcome {
+        let state = state.and_then(digest_of).unwrap_or_default();
+        let hash = hash_bytes(outputs.as_bytes());
+        Outcome { digest: timers.extend_digest(state).then(Digest { content: hash, order: hash }), outputs }
+    }
+}
+
+/// The result of a command on the reference instance.
+pub(super) struct Step {
+    pub(super) digest: Digest,
+    pub(super) has_events: bool,
+    /// Describes how the result would differ on a node that has restarted.
+    pub(super) violation: Option<String>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Reference<M> {
+    instance: Instance<M>,
+    /// The state after the last command.
+    encoded: Option<Bytes>,
+    lasting_copy: Option<Instance<M>>,
+}
+
+impl<M: Machine> Reference<M> {
+    pub(super) fn pending_timers(&self) -> usize {
+        self.instance.timers.len()
+    }
+
+    pub(super) fn apply(&mut self, input: &Input<'_>) -> Result<Step, String> {
+        // Fixed intervals could keep missing one command of a periodic workload.
+        let random = hash_words(&[input.index]);
+        let new_copy = self.copy(random);
+        let first_timer = self.instance.timers.iter().next().map(|(_, timer)| timer.command.clone());
+        let Applied { outcome, has_events, encoded } = self.instance.apply(input)?;
+        self.encoded = encoded;
+
+        let mut violation = None;
+        let copies = [self.lasting_copy.take().map(Ok), new_copy];
+        for copy in copies.into_iter().flatten() {
+            match copy.and_then(|copy| copy.follow(input, &self.instance, &outcome)) {
+                Ok(copy)
+                    if self.lasting_copy.is_none() || (random >> 32) % COMMANDS_PER_LASTING_COPY == 0 =>
+                {
+                    self.lasting_copy = Some(copy);
+                }
+                Ok(_) => {}
+                Err(difference) => {
+                    let variant = input.command().or(first_timer.as_deref()).and_then(variant_of::<M>);
+                    violation = Some(explain(input.index, variant, &difference));
+                }
+            }
+        }
+        Ok(Step { digest: outcome.digest, has_events, violation })
+    }
+
+    /// Decodes the state, unless it is large and `random` leaves out this command.
+    fn copy(&self, random: u64) -> Option<Result<Instance<M>, String>> {
+        let encoded = self.encoded.clone().or_else(|| encode(&self.instance.state).ok())?;
+        let one_in = encoded.len().div_ceil(SMALL_STATE_BYTES) as u64;
+        let timers = &self.instance.timers;
+        random.is_multiple_of(one_in).then(|| match decode(&encoded) {
+            Ok(state) => Ok(Instance { state, timers: timers.clone() }),
+            Err(why) => Err(format!("the state before it cannot be decoded: {why}")),
+        })
+    }
+}
+
+#[derive(Debug, Default)]
+struct Instance<M> {
+    state: M,
+    timers: PendingTimers,
+}
+
+struct Applied {
+    outcome: Outcome,
+    has_events: bool,
+    encoded: Option<Bytes>,
+}
+
+impl<M: Machine> Instance<M> {
+    fn apply(&mut self, input: &Input<'_>) -> Result<Applied, String> {
+        let collector = Collector::of_everything();
+        let reply = input.apply_to(&mut self.state, &mut self.timers, Some(&collector))?.reply;
+        let events = collector.take().unwrap_or_default();
+        let encoded = encode(&self.state).ok();
+        let outcome = Outcome::new(encoded.clone(), &self.timers, describe(&*reply, &events));
+        Ok(Applied { outcome, has_events: !events.is_empty(), encoded })
+    }
+
+    /// Applies a command that `original` has just applied. Fails with a description of any difference.
+    fn follow(mut self, input: &Input<'_>, original: &Self, expected: &Outcome) -> Result<Self, String> {
+        let outcome = guard(|| self.apply(input))?.outcome;
+        if outcome.outputs != expected.outputs {
+            return Err(format!("its result is {} instead of {}", outcome.outputs, expected.outputs));
+        }
+        if outcome.digest != expected.digest || !have_same_commands(&self.timers, &original.timers) {
+            return Err("it leaves a different state or different timers".into());
+        }
+        Ok(self)
+    }
+}
+
+fn digest_of(encoded: Bytes) -> Option<Digest> {
+    Digest::of(&encoded.into()).ok()
+}
+
+/// The digest of timers leaves out their commands, and a copy may be dropped before they fire.
+fn have_same_commands(left: &PendingTimers, right: &PendingTimers) -> bool {
+    left.iter().zip(right.iter()).all(|((_, left), (_, right))| {
+        left.command == right.command || digest_of(left.command.clone()) == digest_of(right.command.clone())
+    })
+}
+
+/// Returns the name of the first variant of an enum in a command.
+fn variant_of<M: Machine>(command: &[u8]) -> Option<String> {
+    let variant = OnceCell::new();
+    visit_names::<M::Command>(command, &|name| {
+        let is_variant = name.owner.is_empty();
+        if is_variant {
+            variant.get_or_init(|| name.name.to_owned());
+        }
+    });
+    variant.into_inner()
+}
+
+fn explain(index: u64, variant: Option<String>, difference: &str) -> String {
+    let variant = variant.map(|variant| format!(" (`{variant}`)")).unwrap_or_default();
+    format!(
+        "command {index}{variant} differs on a state that was encoded and decoded, as in a restart: \
+         {difference}. `apply` must not depend on what is not serialized, such as a field with \
+         `#[serde(skip)]`, the order of a `HashMap` or a `HashSet`, or a clock"
+    )
+}
