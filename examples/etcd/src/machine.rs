@@ -99,7 +99,8 @@ impl DiskMachine for Engine {
         let mut rows = transaction.open_table(ROWS)?;
         let mut replies = Vec::new();
         for (command, at) in batch {
-            match execute(Writer::new(&mut rows, &at)?, command) {
+            let is_tick = matches!(command, Command::Expire);
+            match execute(Writer::new(&mut rows, is_tick, &at)?, command) {
                 Ok(reply) => replies.push(Ok(reply)),
                 Err(error) => match error.downcast_ref::<Status>() {
                     Some(refusal) => replies.push(Err(refusal.clone())),

@@ -11,6 +11,7 @@ use tonic::Status;
 
 pub(super) const NO_LEASE: &str = "etcdserver: requested lease not found";
 /// The leader submits `Expire` more often than this while any lease exists, so a longer gap is an outage.
+/// Other commands cannot show one, because those that wait for its end carry times from within it.
 const OUTAGE_MILLIS: i64 = 2000;
 /// Nothing expires for this long after an outage, so that clients have time to reconnect.
 const GRACE_MILLIS: i64 = 5000;
@@ -33,20 +34,26 @@ pub struct Clock {
     grace_ends_millis: i64,
     #[prost(int64, tag = "3")]
     last_command_millis: i64,
+    #[prost(int64, tag = "4")]
+    last_tick_millis: i64,
 }
 
 pub fn clock(rows: &impl Read) -> Result<Clock> {
     Ok(rows.decoded(CLOCK, &[])?.unwrap_or_default())
 }
 
-pub(super) fn advance_clock(rows: &mut Table<Row, &[u8]>, at: &At) -> Result<Clock> {
+pub(super) fn advance_clock(rows: &mut Table<Row, &[u8]>, is_tick: bool, at: &At) -> Result<Clock> {
     let mut clock = clock(rows)?;
     let time = at.time().as_millis() as i64;
     let gap = time - std::mem::replace(&mut clock.last_command_millis, time);
-    if gap <= OUTAGE_MILLIS {
+    let has_leases = leases(rows)?.next().is_some();
+    if time - clock.last_tick_millis <= OUTAGE_MILLIS {
         clock.now_millis += gap;
-    } else if leases(rows)?.next().is_some() {
+    } else if has_leases {
         clock.grace_ends_millis = clock.now_millis + GRACE_MILLIS;
+    }
+    if is_tick || !has_leases {
+        clock.last_tick_millis = time;
     }
     rows.insert((CLOCK, &[][..]), &clock.encode_to_vec()[..])?;
     Ok(clock)

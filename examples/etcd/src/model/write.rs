@@ -34,8 +34,8 @@ pub struct Writer<'a, 't> {
 }
 
 impl<'a, 't> Writer<'a, 't> {
-    pub fn new(rows: &'a mut Table<'t, Row, &'static [u8]>, at: &'a At) -> Result<Self> {
-        let clock = advance_clock(rows, at)?;
+    pub fn new(rows: &'a mut Table<'t, Row, &'static [u8]>, is_tick: bool, at: &'a At) -> Result<Self> {
+        let clock = advance_clock(rows, is_tick, at)?;
         Ok(Writer { revision: rows.revision()? + 1, rows, at, clock, changes: 0 })
     }
 

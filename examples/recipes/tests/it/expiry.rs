@@ -21,7 +21,7 @@ pub(crate) enum Command {
 
 /// `apply` calls this for each command.
 pub(crate) fn execute(transaction: &WriteTransaction, command: &Command, at: &At) -> Result {
-    let clock = advance_clock(transaction, at)?;
+    let clock = advance_clock(transaction, matches!(command, Command::Expire), at)?;
     match command {
         Command::Set { key, value, ttl_seconds } => {
             at.announce(key, || WasSet);
@@ -40,11 +40,11 @@ pub(crate) fn execute(transaction: &WriteTransaction, command: &Command, at: &At
     }
 }
 
-fn advance_clock(transaction: &WriteTransaction, at: &At) -> Result<Clock> {
+fn advance_clock(transaction: &WriteTransaction, is_tick: bool, at: &At) -> Result<Clock> {
     let mut table = transaction.open_table(CLOCK)?;
     let stored = table.get(())?.map(|clock| postcard::from_bytes(clock.value())).transpose()?;
     let mut clock: Clock = stored.unwrap_or_default();
-    clock.advance(at, transaction.open_table(DEADLINES)?.first()?.is_some());
+    clock.advance(at, is_tick, transaction.open_table(DEADLINES)?.first()?.is_some());
     table.insert((), &postcard::to_allocvec(&clock)?[..])?;
     Ok(clock)
 }
@@ -82,6 +82,8 @@ mod tests {
     use crate::cache::{open_three, set, start};
     use crate::cluster::{SECOND, find, simulate};
     use devts::sim::{self, Fault};
+    use futures_util::FutureExt;
+    use futures_util::future::{join, try_join_all};
 
     async fn start_expiring(hosts: &[sim::Machine]) -> Result<([Cache; 3], Vec<CacheStore>)> {
         let caches = open_three()?;
@@ -124,6 +126,27 @@ mod tests {
             assert!(caches[1].stored("tea")?.is_some(), "its owner must have time to renew it");
             world.sleep(15 * SECOND).await;
             assert_eq!(caches[1].stored("tea")?, None);
+            Ok(())
+        })
+    }
+
+    /// The leader stays, so these calls get times from within the outage, which show no gap.
+    #[test]
+    fn calls_that_wait_for_stalled_disks_do_not_hide_the_outage() -> Result {
+        simulate(async |world, hosts| {
+            let (caches, stores) = start_expiring(hosts).await?;
+            let leader = find(&stores, true);
+            stores[leader].apply(set("tea", "green", 3)).await?;
+            hosts.iter().for_each(|host| host.disk().set_speed(Some(1500))); // stalls commits for 4 s
+            let calls = (1..=2).map(async |number| {
+                world.sleep(number as u32 * 3 * SECOND / 2).await;
+                stores[(leader + number) % 3].apply(set("cake", "plain", 600)).await
+            });
+            let recover =
+                world.sleep(SECOND).map(|()| hosts.iter().for_each(|host| host.disk().set_speed(None)));
+            join(try_join_all(calls), recover).await.0?;
+            world.sleep(2 * SECOND).await;
+            assert!(caches[leader].stored("tea")?.is_some(), "its owner must have time to renew it");
             Ok(())
         })
     }
