@@ -28,9 +28,6 @@ pub type Result<T = ()> = std::result::Result<T, Error>;
 ///
 /// The specific error types of devts are in the [`errors`](crate::errors) module.
 ///
-/// With the feature `anyhow`, `?` converts this type to `anyhow::Error`. To add a context, call
-/// `.map_err(anyhow::Error::from)` first. For the other direction, use [`Error::from_boxed`].
-///
 /// ```
 /// fn parse(text: &str) -> devts::Result<i64> {
 ///     if text.is_empty() {
@@ -39,6 +36,29 @@ pub type Result<T = ()> = std::result::Result<T, Error>;
 ///     Ok(text.parse()?)
 /// }
 /// assert!(parse("x").unwrap_err().downcast_ref::<std::num::ParseIntError>().is_some());
+/// ```
+///
+/// # With anyhow
+///
+/// Enable the feature `anyhow` of devts, and `?` converts this type to `anyhow::Error`. Like that type, it
+/// does not implement `std::error::Error`, so convert it before you call `.context(..)`. The specific error
+/// types need no conversion. For the other direction, use [`Error::from_boxed`].
+///
+/// ```no_run
+/// use anyhow::Context;
+///
+/// #[tokio::main]
+/// async fn main() -> anyhow::Result<()> {
+///     let process = devts::Process::from_env().context("cannot read the settings")?;
+///     let disk = process.disk("data").map_err(anyhow::Error::from).context("cannot open the disk")?;
+///     // Join the nodes here.
+///     process.run_until(serve()).await?;
+///     Ok(())
+/// }
+///
+/// async fn serve() -> anyhow::Result<()> {
+///     std::future::pending().await
+/// }
 /// ```
 pub struct Error(Box<dyn StdError + Send + Sync>);
 

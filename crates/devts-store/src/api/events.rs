@@ -65,6 +65,12 @@ impl<M: Machine> StoreHandle<M> {
     /// one command, in the order of the Raft log. It is queued before this node completes that command's
     /// call, or a read or a barrier that includes it.
     ///
+    /// With a [`Machine`], the item or a `Lagged` in its place is also queued before a closure of
+    /// [`read`](StoreHandle::read), [`read_local`](StoreHandle::read_local) or
+    /// [`observe`](StoreHandle::observe) sees the command. The files of a disk machine can contain a command
+    /// before its item is queued. Your own task still has to take the item, so a server that notifies its
+    /// clients should follow the recipe "One subscription for many connections" in `docs/recipes.md`.
+    ///
     /// **Events are not durable.** A subscriber gets none from before its start, so it starts over after a
     /// restart. The stream yields [`Lagged`](devts::FeedItem::Lagged) wherever events are missing, and then
     /// continues:

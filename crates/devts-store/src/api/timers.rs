@@ -18,6 +18,10 @@ use std::time::Duration;
 /// A timer fires late while the store has no quorum, and other commands can come between the due time and the
 /// timer. A command that must not succeed after a deadline should therefore check [`At::time`] itself.
 ///
+/// **Timers do not suit sessions or leases that clients renew.** No client can renew one during an outage, so
+/// all their timers fire at its end. The recipe "Expiry that survives an outage" in `docs/recipes.md` keeps
+/// such deadlines.
+///
 /// Timers fire in batches of up to 256 timers or 256 KiB of commands, at most every 50 ms. They also fire
 /// while the state is full, and are held back with a warning once it exceeds [`Machine::MAX_BYTES`] by half.
 ///

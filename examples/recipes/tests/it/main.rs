@@ -5,6 +5,7 @@ mod bytes;
 mod cache;
 mod clock;
 mod cluster;
+mod connections;
 mod duty;
 mod expiry;
 mod migration;

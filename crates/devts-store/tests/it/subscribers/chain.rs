@@ -58,6 +58,12 @@ pub(super) type Links = Feed<Announced<Link>>;
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Chain(u64);
 
+impl Chain {
+    pub(super) fn last_command(&self) -> u64 {
+        self.0
+    }
+}
+
 impl Machine for Chain {
     const NAME: &'static str = "chain";
     type Command = Append;

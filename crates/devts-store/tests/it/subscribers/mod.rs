@@ -81,6 +81,38 @@ async fn subscriber_gets_the_matching_events_of_each_later_command_before_its_re
     Ok(())
 }
 
+#[test]
+fn events_are_queued_before_a_local_read_or_an_observer_sees_their_command() {
+    with_hosts(1, async |world, hosts| {
+        let nodes = Instance::<Chain>::start_three(hosts).await?;
+        let store = &nodes[1].store;
+        let (before, feed) = nodes[1].subscribe("").await?;
+        let (_, feed_of_observer) = nodes[1].subscribe("").await?;
+        let last_of = |feed: Links| {
+            let subscription = Shared::new((before, feed));
+            move |chain: &Chain| {
+                subscription.with(|(last, feed)| {
+                    *last = queued(feed).pop().flatten().unwrap_or(*last);
+                    (chain.last_command(), *last)
+                })
+            }
+        };
+        let compare = last_of(feed);
+        let mut observed = store.observe(last_of(feed_of_observer)).await?;
+        observed.next().await;
+        for _ in 0..5 {
+            let (_, seen) = join(nodes[0].store.apply(Append::to(&[""])), observed.next()).await;
+            let Some(Item((command, event))) = seen else { panic!("the observer has no value") };
+            assert!(command > before && command == event, "{command} and {event}");
+            for _ in 0..3 {
+                assert_eq!(store.read_local(compare.clone()).await?, (command, command));
+            }
+            world.sleep(SECOND / 10).await;
+        }
+        Ok(())
+    });
+}
+
 async fn subscribers_that_start_during_commands_miss_none<K: Kind>(
     world: &World,
     hosts: &[sim::Machine],

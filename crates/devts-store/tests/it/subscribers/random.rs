@@ -2,10 +2,11 @@
 //! restores.
 //!
 //! The property: each event continues the chain of its subscriber, unless `Lagged` has come before it. No
-//! index repeats, except at a `Lagged` after a lost disk. Every subscriber finally gets the last command.
+//! index repeats, except at a `Lagged` after a lost disk. Every subscriber finally gets the last command. No
+//! local read or observer of a `Machine` sees a command before its event is queued.
 
 use super::chain::{Append, Chain, Files, Instance, Kind, Links};
-use super::swap_disk;
+use super::{queued, swap_disk};
 use devts::sim::host::Rng;
 use devts::sim::{self, Fault, Shared, World};
 use devts::{FeedItem, Result};
@@ -13,9 +14,10 @@ use devts_fixtures::disks::Image;
 use devts_fixtures::store::hosts::with_hosts;
 use devts_fixtures::{SECOND, from_seeds, wait_while};
 use devts_nodes::backup::{Backup, Backups};
-use devts_store::OnDisk;
+use devts_store::{OnDisk, StoreHandle};
 use futures_util::TryFutureExt;
 use futures_util::future::try_join_all;
+use std::any::Any;
 use std::time::Duration;
 
 const STEPS: usize = 6;
@@ -70,6 +72,10 @@ impl<K: Kind> Busy<K> {
         node.spawn(write(instance.clone(), rng.fork()));
         node.spawn(subscribe(instance.clone(), last.clone(), u64::MAX, tally.clone()));
         node.spawn(subscribe(instance.clone(), Shared::default(), 1 + rng.below(5), tally.clone()));
+        if let Some(store) = (&instance.store as &dyn Any).downcast_ref::<StoreHandle<Chain>>() {
+            node.spawn(read_locally(store.clone(), rng.fork(), tally.clone()));
+            node.spawn(observe(store.clone(), tally.clone()));
+        }
         Busy { instance, last }
     }
 }
@@ -91,6 +97,58 @@ async fn subscribe<K: Kind>(instance: Instance<K>, last: Shared<u64>, count: u64
         }
         instance.store.node().sleep(SECOND / 100).await;
     }
+}
+
+/// A subscriber that takes its items only when it is shown a state.
+#[derive(Clone)]
+struct Witness {
+    /// The last command that the feed has covered, and the feed.
+    subscription: Shared<(u64, Links)>,
+    tally: Shared<Tally>,
+}
+
+impl Witness {
+    async fn subscribe(store: &StoreHandle<Chain>, tally: Shared<Tally>) -> Witness {
+        loop {
+            match store.subscribe("", Chain::last_command).await {
+                Ok(subscribed) => return Witness { subscription: Shared::new(subscribed), tally },
+                Err(_) => store.node().sleep(SECOND).await,
+            }
+        }
+    }
+
+    /// Checks that the event of the state's last command, or `Lagged` in its place, has been queued.
+    fn check(&self, last_command: u64, reader: &str) {
+        let received = self.subscription.with(|(received, feed)| {
+            if let Some(last) = queued(feed).pop() {
+                *received = last.unwrap_or(last_command);
+            }
+            *received
+        });
+        if received < last_command {
+            let text = format!("{reader} has seen command {last_command}, and the feed only {received}");
+            self.tally.with(|tally| tally.violations.push(text));
+        }
+    }
+}
+
+async fn read_locally(store: StoreHandle<Chain>, mut rng: Rng, tally: Shared<Tally>) {
+    let witness = Witness::subscribe(&store, tally).await;
+    loop {
+        // All but the first read of a burst run in this task.
+        for _ in 0..3 {
+            let witness = witness.clone();
+            _ = store.read_local(move |chain| witness.check(chain.last_command(), "a local read")).await;
+        }
+        store.node().sleep(Duration::from_millis(1 + rng.below(50))).await;
+    }
+}
+
+async fn observe(store: StoreHandle<Chain>, tally: Shared<Tally>) {
+    let witness = Witness::subscribe(&store, tally).await;
+    let check = move |chain: &Chain| witness.check(chain.last_command(), "an observer");
+    let Ok(mut values) = store.observe(check).await else { return };
+    while values.next().await.is_some() {}
 }
 
 struct Run<'a, K: Kind> {
