@@ -13,7 +13,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [raft, store, bystanders, nodes, soak, services, deployments, leadership, etcd, packages]
+        part: [raft, store, bystanders, nodes, soak, services, deployments, leadership, etcd, zookeeper, packages]
     steps:
       - uses: actions/checkout@v4
       - uses: mamba-org/setup-micromamba@v2

@@ -13,7 +13,7 @@ EXAMPLE = pathlib.Path(__file__).resolve().parent.parent
 
 
 def main() -> None:
-    build = ["cargo", "build", "--quiet", "--release", "--target-dir=target", "--bins", "--example=compare"]
+    build = ["cargo", "build", "--quiet", "--locked", "--release", "--target-dir=target", "--bins", "--example=compare"]
     subprocess.run(build, cwd=EXAMPLE, check=True)
     programs = EXAMPLE / "target/release"
     print(subprocess.check_output(["etcd", "--version"], text=True).splitlines()[0], flush=True)

@@ -1,0 +1,93 @@
+//! Serves the clients of one instance.
+
+mod connection;
+mod handshake;
+mod hub;
+mod pipeline;
+mod reads;
+mod session;
+mod watches;
+mod words;
+
+use crate::tree::sessions::TICK;
+use crate::tree::{Command, Tree};
+use devts_store::StoreHandle;
+use hub::Hub;
+use log::{info, warn};
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Weak};
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+type Store = StoreHandle<Tree>;
+
+/// Serves until the store stops. Dropping the future closes all connections. A limit of 0 means none.
+pub async fn serve(listener: TcpListener, store: Store, connections_per_host: usize) {
+    let hub = Hub::default();
+    tokio::select! {
+        () = hub.keep_dispatching(&store) => {}
+        () = keep_ticking(&store) => {}
+        () = keep_accepting(listener, &store, &hub, connections_per_host) => {}
+    }
+}
+
+/// Every instance runs this. It does no harm if a former leader submits a tick too.
+async fn keep_ticking(store: &Store) {
+    loop {
+        sleep(TICK).await;
+        if let Some(leader) = store.leader().filter(|leader| leader.is_local)
+            && store.read_local(|tree| tree.sessions.count() > 0).await == Ok(true)
+            && let Err(error) = store.apply(Command::Tick { term: leader.term }).await
+        {
+            warn!("cannot expire sessions: {error}");
+        }
+    }
+}
+
+async fn keep_accepting(listener: TcpListener, store: &Store, hub: &Hub, connections_per_host: usize) {
+    let mut connections = JoinSet::new();
+    let mut hosts = Hosts::default();
+    loop {
+        let (socket, peer) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                warn!("cannot accept a connection: {error}");
+                sleep(TICK).await;
+                continue;
+            }
+        };
+        while connections.try_join_next().is_some() {}
+        let slot = hosts.add_connection(peer.ip());
+        if connections_per_host != 0 && Arc::strong_count(&slot) > connections_per_host {
+            warn!(
+                "refused {peer}, because its host has {connections_per_host} connections: see MAX_CLIENT_CNXNS"
+            );
+            continue;
+        }
+        let serving = handshake::serve(socket, store.clone(), hub.clone());
+        connections.spawn(async move {
+            if let Err(error) = serving.await {
+                info!("closed the connection of {peer}: {error:#}");
+            }
+            drop(slot);
+        });
+    }
+}
+
+/// Counts the connections of each host.
+#[derive(Default)]
+struct Hosts(HashMap<IpAddr, Weak<()>>);
+
+impl Hosts {
+    /// Each connection of a host holds a clone of the result.
+    fn add_connection(&mut self, host: IpAddr) -> Arc<()> {
+        self.0.get(&host).and_then(Weak::upgrade).unwrap_or_else(|| {
+            self.0.retain(|_, slot| slot.strong_count() > 0);
+            let slot = Arc::new(());
+            self.0.insert(host, Arc::downgrade(&slot));
+            slot
+        })
+    }
+}
