@@ -8,7 +8,7 @@ use devts_zookeeper::tree::acl::Acl;
 use devts_zookeeper::tree::transaction::ANY_VERSION;
 use devts_zookeeper::wire::jute::{Reader, Writer};
 use devts_zookeeper::wire::{opcode, request_codec};
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -147,7 +147,8 @@ async fn measure<I: Iterator<Item = Request>>(
     latencies.sort();
     let p99 = latencies.get(latencies.len() * 99 / 100).context("no request was sent")?;
     println!(r#"{{"rate": {rate:.0}, "p99_ms": {:.3}}}"#, p99.as_secs_f64() * 1e3);
-    try_join_all(clients.iter_mut().map(|client| client.call((opcode::CLOSE, Writer::default())))).await?;
+    // ZooKeeper sometimes closes the connection without a response to this.
+    join_all(clients.iter_mut().map(|client| client.call((opcode::CLOSE, Writer::default())))).await;
     Ok(())
 }
 

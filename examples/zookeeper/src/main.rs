@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::process::Command;
+use tokio_util::task::AbortOnDropHandle;
 
 const USAGE: &str = "usage: devts-zookeeper [IP:PORT], or devts-zookeeper three";
 /// ZooKeeper's default for `maxClientCnxns`.
@@ -36,11 +37,12 @@ async fn start_one(address: SocketAddr) -> Result<()> {
         let listener =
             TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
         log::info!("listening for clients on {address}");
+        // On the main thread, each batch of changes would have to wake a further thread.
+        let server = tokio::spawn(server::serve(listener, store.into(), connections_per_host));
         tokio::select! {
-            () = server::serve(listener, store.into(), connections_per_host) => {}
-            () = process.shutdown_signal() => {}
+            ended = AbortOnDropHandle::new(server) => ended.context("the server has failed"),
+            () = process.shutdown_signal() => Ok(()),
         }
-        anyhow::Ok(())
     };
     Ok(process.run_until(serve).await?)
 }

@@ -24,7 +24,7 @@ pub(super) async fn serve(mut socket: TcpStream, store: Store, hub: Hub) -> Resu
     };
     // As the length of a packet, letters would be far beyond the limit.
     if start.iter().all(u8::is_ascii_lowercase) {
-        return words::respond(&start, socket, &store).await;
+        return words::respond(&start, socket, &store, &hub).await;
     }
     let (input, output) = socket.into_split();
     let mut input = Input::new(input, request_codec());

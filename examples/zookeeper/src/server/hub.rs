@@ -91,6 +91,10 @@ impl Hub {
         .await;
     }
 
+    pub(super) fn is_subscribed(&self) -> bool {
+        self.lock().subscription.is_some()
+    }
+
     pub(super) fn connect(&self, connection: u64) -> Result<(Watcher, Notifications, Removal)> {
         let (sender, notifications) = mpsc::unbounded();
         let (alive, removal) = oneshot::channel();

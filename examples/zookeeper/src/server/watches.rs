@@ -85,7 +85,10 @@ impl Watches {
     }
 
     pub(super) fn dispatch(&mut self, change: &Change, zxid: u64) {
+        let has_watches = self.tables.iter().any(|table| !table.is_empty());
         match change {
+            Change::Disconnected(connection) => self.disconnect(*connection),
+            _ if !has_watches => {}
             Change::Created(path) => {
                 self.fire(&[Target::Data], path, EventType::Created, zxid);
                 self.fire(&[Target::Children], path::parent(path), EventType::ChildrenChanged, zxid);
@@ -95,7 +98,6 @@ impl Watches {
                 self.fire(&[Target::Children], path::parent(path), EventType::ChildrenChanged, zxid);
             }
             Change::DataSet(path) => self.fire(&[Target::Data], path, EventType::DataChanged, zxid),
-            Change::Disconnected(connection) => self.disconnect(*connection),
         }
     }
 

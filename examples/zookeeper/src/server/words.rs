@@ -1,6 +1,7 @@
 //! The four-letter words, with which scripts query an instance.
 
 use super::Store;
+use super::hub::Hub;
 use anyhow::Result;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
@@ -10,11 +11,11 @@ use tokio::time::timeout;
 /// Clients choose their requests by this version, which is the first with `create2`.
 const VERSION: &str = "3.5.0-devts";
 
-pub(super) async fn respond(word: &[u8; 4], mut socket: TcpStream, store: &Store) -> Result<()> {
+pub(super) async fn respond(word: &[u8; 4], mut socket: TcpStream, store: &Store, hub: &Hub) -> Result<()> {
     let text = match word {
         b"ruok" => "imok".into(),
         b"envi" => format!("Environment:\nzookeeper.version={VERSION}\n"),
-        b"srvr" => status(store).await?,
+        b"srvr" => status(store, hub).await?,
         _ => format!("{} is not implemented. Use ruok, srvr or envi.\n", word.escape_ascii()),
     };
     socket.write_all(text.as_bytes()).await?;
@@ -24,8 +25,8 @@ pub(super) async fn respond(word: &[u8; 4], mut socket: TcpStream, store: &Store
     Ok(())
 }
 
-async fn status(store: &Store) -> Result<String> {
-    let Some(leader) = store.leader() else {
+async fn status(store: &Store, hub: &Hub) -> Result<String> {
+    let Some(leader) = store.leader().filter(|_| hub.is_subscribed()) else {
         return Ok("This ZooKeeper instance is not currently serving requests\n".into());
     };
     let mode = if leader.is_local { "leader" } else { "follower" };

@@ -45,6 +45,7 @@ pub enum Command {
         caller: Caller,
         /// A connection numbers its writes from 0. If one is lost, the later ones must not skip it.
         number: u64,
+        #[serde(default, skip_serializing_if = "Identities::is_empty")]
         identities: Identities,
         operations: Vec<Operation>,
     },

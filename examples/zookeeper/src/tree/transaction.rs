@@ -93,7 +93,7 @@ struct Transaction<'a> {
     znodes: &'a mut Znodes,
     at: &'a At,
     /// What each changed path held before.
-    undo: Vec<(String, Option<Znode>)>,
+    undo: Vec<(String, Option<Box<Znode>>)>,
     changes: Vec<Change>,
 }
 
@@ -210,7 +210,7 @@ impl<'a> Transaction<'a> {
 
     fn write(&mut self, path: String, znode: Znode) -> Written {
         let stat = znode.stat();
-        self.put(&path, Some(znode));
+        self.put(&path, Some(Box::new(znode)));
         Written { path, stat }
     }
 
@@ -225,10 +225,10 @@ impl<'a> Transaction<'a> {
         let mut parent = self.znodes.get(path).expect("a znode with children is not deleted").clone();
         change(&mut parent.meta);
         parent.meta.pzxid = self.at.index();
-        self.put(path, Some(parent));
+        self.put(path, Some(Box::new(parent)));
     }
 
-    fn put(&mut self, path: &str, znode: Option<Znode>) {
+    fn put(&mut self, path: &str, znode: Option<Box<Znode>>) {
         self.undo.push((path.into(), self.znodes.put(path, znode)));
     }
 

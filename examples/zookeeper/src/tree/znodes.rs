@@ -49,8 +49,8 @@ impl Znode {
 
 #[derive(Serialize, Deserialize)]
 pub struct Znodes {
-    /// By [`key`].
-    all: BTreeMap<String, Znode>,
+    /// By [`key`]. The values are boxed, because the nodes of a B-tree are often half empty.
+    all: BTreeMap<String, Box<Znode>>,
     /// The owner and the path of each ephemeral znode.
     ephemerals: BTreeSet<(u64, String)>,
 }
@@ -68,7 +68,7 @@ impl Default for Znodes {
         let paths = [(ROOT, 1), (RESERVED, 2), ("/zookeeper/config", 0), ("/zookeeper/quota", 0)];
         let all = paths.map(|(path, children)| {
             let meta = Meta { children, ..Meta::default() };
-            (key(path), Znode { data: Some(Bytes::new()), acl: Acl::default(), meta })
+            (key(path), Box::new(Znode { data: Some(Bytes::new()), acl: Acl::default(), meta }))
         });
         Znodes { all: all.into(), ephemerals: BTreeSet::new() }
     }
@@ -84,7 +84,7 @@ impl Znodes {
         if path.contains('\0') {
             return Err(Code::NoNode);
         }
-        self.all.get(&key(path)).ok_or(Code::NoNode)
+        self.all.get(&key(path)).map(Box::as_ref).ok_or(Code::NoNode)
     }
 
     /// Returns the names of a znode's children.
@@ -100,8 +100,8 @@ impl Znodes {
     }
 
     /// Adds, replaces or removes a znode, and returns the previous one.
-    pub(super) fn put(&mut self, path: &str, znode: Option<Znode>) -> Option<Znode> {
-        let owner_of = |znode: &Option<Znode>| znode.as_ref().map_or(0, |znode| znode.meta.owner);
+    pub(super) fn put(&mut self, path: &str, znode: Option<Box<Znode>>) -> Option<Box<Znode>> {
+        let owner_of = |znode: &Option<Box<Znode>>| znode.as_ref().map_or(0, |znode| znode.meta.owner);
         let owner = owner_of(&znode);
         let previous = match znode {
             Some(znode) => self.all.insert(key(path), znode),
