@@ -5,6 +5,8 @@ import pathlib
 import re
 import subprocess
 
+from kazoo.security import make_digest_acl
+
 from faults import start_client
 from servers import Cluster, ZooKeeper, wait_until
 
@@ -63,7 +65,7 @@ ls -s /
 """.strip().splitlines()
 # The watches on the first four znodes miss their change, and the others see it after the reconnect.
 WATCHES = ["get -w /set", "get -w /deleted", "stat -w /created", "ls -w /parent"]
-WATCHES += [f"{watch}-later" for watch in WATCHES] + ["get -w /unchanged", "ls -w /unchanged"]
+WATCHES += [f"{watch}-later" for watch in WATCHES] + ["get -w /unchanged", "ls -w /unchanged", "stat -w /unreadable"]
 
 
 class Shell:
@@ -128,6 +130,7 @@ def notifications_across_a_reconnect(cluster: Cluster, output: pathlib.Path) -> 
         shell.run([])
         change("-later")
         writer.set("/set", b"its watch has fired")
+        writer.create("/unreadable", acl=[make_digest_acl("ann", "password", all=True)])
         writer.create("/last")
         shell.run(["sync /", "get -w /last", "delete /last"])
         shell.wait_for("path:/last")

@@ -8,11 +8,11 @@ use devts_zookeeper::tree::Tree;
 use std::env;
 use std::net::SocketAddr;
 use std::time::Duration;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, lookup_host};
 use tokio::process::Command;
 use tokio_util::task::AbortOnDropHandle;
 
-const USAGE: &str = "usage: devts-zookeeper [IP:PORT], or devts-zookeeper three";
+const USAGE: &str = "usage: devts-zookeeper [HOST:PORT], or devts-zookeeper three";
 /// ZooKeeper's default for `maxClientCnxns`.
 const CONNECTIONS_PER_HOST: usize = 60;
 
@@ -21,14 +21,20 @@ async fn main() -> Result<()> {
     env_logger::init_from_env(env_logger::Env::default().default_filter_or("info"));
     match env::args().nth(1).as_deref().unwrap_or("127.0.0.1:2181") {
         "three" => start_three().await,
-        address => start_one(address.parse().context(USAGE)?).await,
+        "-h" | "--help" => {
+            println!("{USAGE}");
+            Ok(())
+        }
+        address => start_one(lookup_host(address).await.context(USAGE)?.next().context(USAGE)?).await,
     }
 }
 
 async fn start_one(address: SocketAddr) -> Result<()> {
     let connections_per_host = match env::var("MAX_CLIENT_CNXNS") {
-        Ok(count) => count.parse().context("MAX_CLIENT_CNXNS must be a number, or 0 for no limit")?,
-        Err(_) => CONNECTIONS_PER_HOST,
+        Ok(count) if !count.is_empty() => {
+            count.parse().context("MAX_CLIENT_CNXNS must be a number, or 0 for no limit")?
+        }
+        _ => CONNECTIONS_PER_HOST,
     };
     // The clients fail over by themselves, so a stop has no load balancer to wait for.
     let process = Process::from_env()?.with_drain_timeout(Duration::ZERO);
@@ -59,6 +65,7 @@ async fn start_three() -> Result<()> {
             .env("DEVTS_DATA", format!("devts-data/{number}"))
             .kill_on_drop(true)
             .spawn()?;
+        log::info!("instance {number} has the process id {}", child.id().unwrap_or_default());
         children.push(child);
     }
     let exited = async {

@@ -15,14 +15,17 @@ struct Replica {
     tree: Tree,
     time: Duration,
     term: u64,
-    changes: Vec<Change>,
+    changes: Vec<String>,
 }
 
 impl Replica {
     fn apply(&mut self, command: Command) -> Result<Applied, Refusal> {
         let mut at = At::new(self.tree.zxid + 1, self.time);
         let reply = self.tree.apply(command, &mut at);
-        self.changes.extend(at.announced());
+        self.changes.extend(at.announced().into_iter().map(|change| match change {
+            Change::Znode { event, path, .. } => format!("{event:?} {path}"),
+            Change::Disconnected(connection) => format!("Disconnected {connection}"),
+        }));
         reply
     }
 
@@ -62,7 +65,7 @@ fn create_ephemeral(path: &str) -> Operation {
 fn session_lasts_its_timeout_after_the_last_response_without_a_renewal() {
     let (mut replica, caller) = Replica::with_lock();
     assert_eq!(replica.end_of_lock(), RENEWAL_INTERVAL + TIMEOUT);
-    assert_eq!(replica.changes[1..], [Change::Disconnected(1), Change::Deleted("/lock".into())]);
+    assert_eq!(replica.changes[2..], ["Disconnected 1", "Deleted /lock", "ChildrenChanged /"]);
     assert_eq!(replica.connect(Some(caller.session), 2).err(), Some(Refusal::Expired));
 }
 
@@ -104,7 +107,7 @@ fn failed_multi_leaves_no_trace() {
     assert_eq!(replica.tree.znodes.get("/").unwrap().meta.sequence, 1);
 
     replica.apply(Command::Close(caller)).unwrap();
-    assert_eq!(replica.changes, [Change::Created("/lock".into()), Change::Deleted("/lock".into())]);
+    assert_eq!(replica.changes, ["Created /lock", "ChildrenChanged /", "Deleted /lock", "ChildrenChanged /"]);
 }
 
 #[test]

@@ -7,15 +7,17 @@ use super::hub::{Notifications, Watcher};
 use super::pipeline::{Completed, Pipeline, Write};
 use super::reads;
 use super::session::{Session, apply};
-use crate::tree::acl::Identities;
+use crate::tree::acl::{self, Identities};
 use crate::tree::{Code, Command, Tree};
+use crate::wire::MAX_PACKET_BYTES;
 use crate::wire::jute::Writer;
 use crate::wire::request::Request;
-use crate::wire::response::{Body, Response};
-use anyhow::{Result, bail, ensure};
+use crate::wire::response::{Body, Notification, Response};
+use anyhow::{Error, Result, anyhow, bail, ensure};
 use bytes::Bytes;
 use futures_util::stream::Peekable;
 use futures_util::{FutureExt, SinkExt, StreamExt};
+use std::io;
 use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -36,6 +38,7 @@ pub(super) struct Connection {
     watcher: Arc<Watcher>,
     notifications: Peekable<Notifications>,
     output: Output,
+    has_refused: bool,
 }
 
 impl Connection {
@@ -52,6 +55,7 @@ impl Connection {
             watcher: Arc::new(watcher),
             notifications: notifications.peekable(),
             output,
+            has_refused: false,
         }
     }
 
@@ -65,11 +69,11 @@ impl Connection {
                 // The response to an earlier write must go first.
                 Some(notification) = self.notifications.next(), if self.pipeline.is_empty() => {
                     self.renew_if_due().await?;
-                    self.output.feed(notification.encode()).await?;
+                    self.notify(notification).await?;
                 }
                 packet = input.next(), if self.pipeline.has_capacity() => {
                     let Some(packet) = packet else { return self.finish().await };
-                    if self.handle(&packet?).await?.is_break() {
+                    if self.handle(&packet.map_err(explain)?).await?.is_break() {
                         return self.finish().await;
                     }
                 }
@@ -110,7 +114,10 @@ impl Connection {
             Request::Ping => (0, Ok(Writer::default())),
             Request::Close => return self.close(xid).await.map(ControlFlow::Break),
             Request::Unimplemented { opcode } => {
-                log::debug!("refused a request with the opcode {opcode}");
+                // Some clients ignore the error.
+                if !std::mem::replace(&mut self.has_refused, true) {
+                    log::warn!("refused a request with the opcode {opcode}, which is not implemented");
+                }
                 (0, Err(Code::Unimplemented))
             }
         };
@@ -178,9 +185,26 @@ impl Connection {
         loop {
             let next = Pin::new(&mut self.notifications).next_if(|next| next.zxid <= response.zxid);
             let Some(notification) = next.now_or_never().flatten() else { break };
-            self.output.feed(notification.encode()).await?;
+            self.notify(notification).await?;
         }
         Ok(self.output.feed(response.encode()).await?)
+    }
+
+    async fn notify(&mut self, notification: Notification) -> Result<()> {
+        if notification.acl.require(acl::READ, &self.identities).is_ok() {
+            self.output.feed(notification.encode()).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The codec reports a packet that is too large without naming the limit.
+pub(super) fn explain(error: io::Error) -> Error {
+    match error.kind() {
+        io::ErrorKind::InvalidData => {
+            anyhow!("a packet exceeds {MAX_PACKET_BYTES} bytes, or has another protocol")
+        }
+        _ => error.into(),
     }
 }
 

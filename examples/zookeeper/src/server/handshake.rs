@@ -1,6 +1,6 @@
 //! The start of a connection: a four-letter word, or the handshake for a session.
 
-use super::connection::{Connection, Input, Output};
+use super::connection::{Connection, Input, Output, explain};
 use super::hub::Hub;
 use super::session::Session;
 use super::{Store, words};
@@ -30,8 +30,8 @@ pub(super) async fn serve(mut socket: TcpStream, store: Store, hub: Hub) -> Resu
     let mut input = Input::new(input, request_codec());
     let mut output = Output::new(output, response_codec());
     input.read_buffer_mut().extend_from_slice(&start);
-    let packet = timeout(HANDSHAKE_TIMEOUT, input.next()).await.ok().flatten().context("no handshake")??;
-    let handshake = Handshake::parse(&packet)?;
+    let packet = timeout(HANDSHAKE_TIMEOUT, input.next()).await.ok().flatten().context("no handshake")?;
+    let handshake = Handshake::parse(&packet.map_err(explain)?)?;
 
     // The client should try the next instance at once, instead of waiting for a quorum here.
     ensure!(store.leader().is_some(), "this instance has no leader");

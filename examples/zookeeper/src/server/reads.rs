@@ -2,12 +2,12 @@
 
 use super::hub::Watcher;
 use super::watches::Target;
-use crate::tree::Tree;
-use crate::tree::acl::{self, Identities};
+use crate::tree::acl::{self, Acl, Identities};
+use crate::tree::{EventType, Tree};
 use crate::wire::MAX_RESPONSE_BYTES;
 use crate::wire::jute::Writer;
 use crate::wire::request::{Query, Read, SetWatches};
-use crate::wire::response::{Body, EventType, Notification};
+use crate::wire::response::{Body, Notification};
 use anyhow::{Result, ensure};
 
 pub(super) fn read(tree: &Tree, read: &Read, identities: &Identities, watcher: &Watcher) -> Result<Body> {
@@ -53,8 +53,9 @@ fn look_up(tree: &Tree, Read { query, path, .. }: &Read, identities: &Identities
 /// Sets the watches of a client that has reconnected, and fires those whose change it has missed meanwhile.
 pub(super) fn set_watches(tree: &Tree, lists: SetWatches, watcher: &Watcher) -> Result<Body> {
     let SetWatches { seen_zxid, data, creation, children } = lists;
+    // This reveals no more than `exists`, which needs no permission.
     let resume = |target, path: String, missed| match missed {
-        Some(event) => watcher.notify(Notification { zxid: tree.zxid, event, path }),
+        Some(event) => watcher.notify(Notification { zxid: tree.zxid, event, path, acl: Acl::default() }),
         None => watcher.watch(target, &path),
     };
     for path in data {

@@ -1,7 +1,7 @@
 //! `Watches`: which connection waits for which znode.
 
-use crate::tree::{Change, path};
-use crate::wire::response::{EventType, Notification};
+use crate::tree::{Change, EventType};
+use crate::wire::response::Notification;
 use anyhow::{Context, Result, ensure};
 use futures_channel::{mpsc, oneshot};
 use std::collections::{HashMap, HashSet};
@@ -85,24 +85,26 @@ impl Watches {
     }
 
     pub(super) fn dispatch(&mut self, change: &Change, zxid: u64) {
-        let has_watches = self.tables.iter().any(|table| !table.is_empty());
         match change {
             Change::Disconnected(connection) => self.disconnect(*connection),
-            _ if !has_watches => {}
-            Change::Created(path) => {
-                self.fire(&[Target::Data], path, EventType::Created, zxid);
-                self.fire(&[Target::Children], path::parent(path), EventType::ChildrenChanged, zxid);
+            Change::Znode { .. } if self.tables.iter().all(Table::is_empty) => {}
+            Change::Znode { event, path, acl } => {
+                for connection in self.remove_triggered(*event, path) {
+                    let notification =
+                        Notification { zxid, event: *event, path: path.clone(), acl: acl.clone() };
+                    self.notify(connection, notification);
+                }
             }
-            Change::Deleted(path) => {
-                self.fire(&[Target::Data, Target::Children], path, EventType::Deleted, zxid);
-                self.fire(&[Target::Children], path::parent(path), EventType::ChildrenChanged, zxid);
-            }
-            Change::DataSet(path) => self.fire(&[Target::Data], path, EventType::DataChanged, zxid),
         }
     }
 
-    /// Removes the watches on these targets, and sends each of their connections one notification.
-    fn fire(&mut self, targets: &[Target], path: &str, event: EventType, zxid: u64) {
+    /// Removes the watches that an event triggers, and returns their connections.
+    fn remove_triggered(&mut self, event: EventType, path: &str) -> HashSet<u64> {
+        let targets: &[Target] = match event {
+            EventType::Created | EventType::DataChanged => &[Target::Data],
+            EventType::Deleted => &[Target::Data, Target::Children],
+            EventType::ChildrenChanged => &[Target::Children],
+        };
         let mut fired = HashSet::new();
         for target in targets {
             let Some((path, connections)) = self.tables[*target as usize].remove_entry(path) else {
@@ -115,8 +117,6 @@ impl Watches {
                 fired.insert(connection);
             }
         }
-        for connection in fired {
-            self.notify(connection, Notification { zxid, event, path: path.into() });
-        }
+        fired
     }
 }

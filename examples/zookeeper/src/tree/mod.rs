@@ -6,7 +6,7 @@ pub mod sessions;
 pub mod transaction;
 pub mod znodes;
 
-use acl::Identities;
+use acl::{Acl, Identities};
 use devts_store::{At, Machine};
 use serde::{Deserialize, Serialize};
 use sessions::{Caller, Connect, Refusal, Sessions};
@@ -64,13 +64,25 @@ pub struct Applied {
     pub outcome: Outcome,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum EventType {
+    Created = 1,
+    Deleted = 2,
+    DataChanged = 3,
+    ChildrenChanged = 4,
+}
+
 /// What the servers have to pass on to their connections.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, devts::Event)]
+#[derive(Clone, Debug, Serialize, Deserialize, devts::Event)]
 #[event("zookeeper.change")]
 pub enum Change {
-    Created(String),
-    Deleted(String),
-    DataSet(String),
+    Znode {
+        event: EventType,
+        path: String,
+        /// Who may learn of the change. The store encodes an event only to measure it, and this is shared.
+        #[serde(skip)]
+        acl: Acl,
+    },
     /// The session of this connection has expired, or has moved to another connection.
     Disconnected(u64),
 }

@@ -2,7 +2,7 @@
 
 use super::acl::{self, Acl, Identities};
 use super::znodes::{Meta, Stat, Znode, Znodes};
-use super::{Change, Code, path};
+use super::{Change, Code, EventType, path};
 use bytes::Bytes;
 use devts_store::At;
 use serde::{Deserialize, Serialize};
@@ -125,7 +125,7 @@ impl<'a> Transaction<'a> {
                 znode.meta.version = znode.meta.version.wrapping_add(1);
                 znode.meta.mzxid = self.at.index();
                 znode.meta.mtime = self.millis();
-                self.changes.push(Change::DataSet(path.clone()));
+                self.record(EventType::DataChanged, &path, &znode.acl);
                 Ok(self.write(path, znode))
             }
             Operation::SetAcl { path, acl, version } => {
@@ -158,6 +158,7 @@ impl<'a> Transaction<'a> {
         if parent.owner != 0 {
             return Err(Code::NoChildrenForEphemerals);
         }
+        self.record(EventType::Created, &path, &acl);
         self.change_parent(&path, |parent| {
             parent.children += 1;
             parent.sequence = parent.sequence.wrapping_add(1);
@@ -174,12 +175,11 @@ impl<'a> Transaction<'a> {
             owner,
             ..Meta::default()
         };
-        self.changes.push(Change::Created(path.clone()));
         Ok(self.write(path, Znode { data, acl, meta }))
     }
 
     fn delete(&mut self, path: String, version: i32, identities: &Identities) -> Result<Written, Code> {
-        if path == path::ROOT || path::is_reserved(&path) {
+        if !path::is_valid(&path) || path == path::ROOT || path::is_reserved(&path) {
             return Err(Code::BadArguments);
         }
         self.permitted(path::parent(&path), acl::DELETE, identities)?;
@@ -215,9 +215,10 @@ impl<'a> Transaction<'a> {
     }
 
     fn remove(&mut self, path: &str) {
+        let acl = self.znodes.get(path).expect("the znode exists").acl.clone();
+        self.record(EventType::Deleted, path, &acl);
         self.put(path, None);
         self.change_parent(path, |parent| parent.children -= 1);
-        self.changes.push(Change::Deleted(path.into()));
     }
 
     fn change_parent(&mut self, child: &str, change: impl FnOnce(&mut Meta)) {
@@ -225,7 +226,12 @@ impl<'a> Transaction<'a> {
         let mut parent = self.znodes.get(path).expect("a znode with children is not deleted").clone();
         change(&mut parent.meta);
         parent.meta.pzxid = self.at.index();
+        self.record(EventType::ChildrenChanged, path, &parent.acl);
         self.put(path, Some(Box::new(parent)));
+    }
+
+    fn record(&mut self, event: EventType, path: &str, acl: &Acl) {
+        self.changes.push(Change::Znode { event, path: path.into(), acl: acl.clone() });
     }
 
     fn put(&mut self, path: &str, znode: Option<Box<Znode>>) {

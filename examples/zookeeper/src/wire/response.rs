@@ -3,9 +3,10 @@
 use super::jute::Writer;
 use super::opcode;
 use super::request::Opcodes;
-use crate::tree::Code;
+use crate::tree::acl::Acl;
 use crate::tree::transaction::{Failure, Outcome, Written};
 use crate::tree::znodes::Stat;
+use crate::tree::{Code, EventType};
 use bytes::Bytes;
 use std::cmp::Ordering;
 use std::time::Duration;
@@ -35,20 +36,14 @@ impl Response {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EventType {
-    Created = 1,
-    Deleted = 2,
-    DataChanged = 3,
-    ChildrenChanged = 4,
-}
-
 /// A watch has fired.
 pub struct Notification {
     /// The command that has triggered it. Clients do not learn it.
     pub zxid: u64,
     pub event: EventType,
     pub path: String,
+    /// Only a client that may read the znode gets the notification.
+    pub acl: Acl,
 }
 
 impl Notification {
