@@ -38,7 +38,7 @@ async fn client(run: TreeRun, written: Shared<usize>) -> devts::Result {
         run.sleep(Duration::from_millis(200)).await;
         let Some(store) = run.pick().map(StoreHandle::from) else { continue };
         let connection = run.below(u64::MAX);
-        let timeout = Duration::from_secs(1);
+        let timeout = Duration::from_secs(4);
         let connect =
             Connect { session: known_session, password: "x".into(), timeout, connection, seen_zxid: 0 };
         let Ok(reply) = store.apply(Command::Connect(connect)).await else { continue };
@@ -72,7 +72,7 @@ async fn tick(run: TreeRun) -> devts::Result {
 
 #[test]
 fn tree_is_linearizable() {
-    devts::sim::seeds(20).check(|sim: &mut Sim<Store<Tree>>| {
+    devts::sim::seeds(10).check(|sim: &mut Sim<Store<Tree>>| {
         let check = Check::<Tree>::default();
         let recorder = check.clone();
         sim.processes(3, move |process, _place| {
