@@ -65,14 +65,13 @@ impl<M: Machine> Reference<M> {
         let Applied { outcome, has_events, encoded } = self.instance.apply(input)?;
         self.encoded = encoded;
 
+        let renews_lasting_copy = (random >> 32).is_multiple_of(COMMANDS_PER_LASTING_COPY);
         let mut violation = None;
         let copies = [self.lasting_copy.take().map(Ok), new_copy];
         for copy in copies.into_iter().flatten() {
             match copy.and_then(|copy| copy.follow(input, &self.instance, &outcome)) {
-                Ok(copy)
-                    if self.lasting_copy.is_none() || (random >> 32) % COMMANDS_PER_LASTING_COPY == 0 =>
-                {
-                    self.lasting_copy = Some(copy);
+                Ok(copy) if self.lasting_copy.is_none() || renews_lasting_copy => {
+                    self.lasting_copy = Some(copy)
                 }
                 Ok(_) => {}
                 Err(difference) => {
