@@ -1,5 +1,7 @@
 //! Tests which mistakes in a state machine `Check` reports, and which habits it accepts.
 
+#![expect(clippy::disallowed_types, reason = "the state machines of users have such types")]
+
 use devts::Event;
 use devts::rt::Runtime;
 use devts_fixtures::SECOND;
