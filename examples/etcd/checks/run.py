@@ -21,7 +21,8 @@ CHECKS = {"etcdctl": answers.check, "client": client_tests.check, "kubernetes": 
 def main(names: list[str]) -> None:
     if not set(names) <= set(CHECKS):
         sys.exit(__doc__)
-    subprocess.run(["cargo", "build", "--quiet", "--locked", "--release", "--target-dir=target"], cwd=EXAMPLE, check=True)
+    build = ["cargo", "build", "--quiet", "--locked", "--release", "--target-dir=target"]
+    subprocess.run(build, cwd=EXAMPLE, check=True)
     for name in names or CHECKS:
         directory = pathlib.Path(tempfile.mkdtemp(prefix=f"devts-etcd-{name}-"))
         print(f"-- {name}: the logs are in {directory} until the check has passed")

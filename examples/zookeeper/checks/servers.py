@@ -104,11 +104,12 @@ class Cluster:
 class Example(Cluster):
     def __init__(self, directory: pathlib.Path) -> None:
         seeds = [free_address() for _ in range(3)]
+        shared = {"DEVTS_SEEDS": ",".join(seeds), "DEVTS_EXPECT": "3"}
         self.instances = []
         for index, seed in enumerate(seeds):
             address = free_address()
             data = directory / f"example-{index}"
-            variables = {"DEVTS_SEEDS": ",".join(seeds), "DEVTS_EXPECT": "3", "DEVTS_BIND": seed, "DEVTS_DATA": str(data)}
+            variables = shared | {"DEVTS_BIND": seed, "DEVTS_DATA": str(data)}
             self.instances.append(Instance(address, data, [str(PROGRAMS / "devts-zookeeper"), address], variables))
 
 

@@ -77,7 +77,10 @@ fn tree_is_linearizable() {
         let recorder = check.clone();
         sim.processes(3, move |process, _place| {
             let recorder = recorder.clone();
-            async move { Ok(process.join(Store::on(process.disk("tree")?).machine::<Tree>().check(&recorder))) }
+            async move {
+                let store = Store::on(process.disk("tree")?).machine::<Tree>().check(&recorder);
+                Ok(process.join(store))
+            }
         });
         sim.faults(Faults::all());
         let written = Shared::new(0);

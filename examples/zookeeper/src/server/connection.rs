@@ -169,8 +169,8 @@ impl Connection {
         self.send(response).await
     }
 
-    /// Must precede each packet, so that the session outlasts the client's trust in it. For the same reason, the
-    /// output is flushed before each wait for the store.
+    /// Must precede each packet, so that the session outlasts the client's trust in it. For the same reason,
+    /// the output is flushed before each wait for the store.
     async fn renew_if_due(&mut self) -> Result<()> {
         if self.session.needs_renewal() {
             flush(&mut self.output).await?;

@@ -61,9 +61,7 @@ async fn keep_accepting(listener: TcpListener, store: &Store, hub: &Hub, connect
         while connections.try_join_next().is_some() {}
         let slot = hosts.add_connection(peer.ip());
         if connections_per_host != 0 && Arc::strong_count(&slot) > connections_per_host {
-            warn!(
-                "refused {peer}, because its host has {connections_per_host} connections: see MAX_CLIENT_CNXNS"
-            );
+            warn!("refused {peer}: its host has {connections_per_host} connections (MAX_CLIENT_CNXNS)");
             continue;
         }
         let serving = handshake::serve(socket, store.clone(), hub.clone());

@@ -31,8 +31,8 @@ pub enum Operation {
         path: String,
         version: i32,
     },
-    /// An operation that the server has found invalid. A multi must report its error at this position, and only
-    /// if no earlier operation fails.
+    /// An operation that the server has found invalid. A multi must report its error at this position, and
+    /// only if no earlier operation fails.
     Fail(Code),
 }
 

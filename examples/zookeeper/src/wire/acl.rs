@@ -16,7 +16,8 @@ pub fn identity(scheme: &str, credentials: &str) -> Option<String> {
     (scheme == "digest").then(|| format!("{user}:{}", BASE64_STANDARD.encode(Sha1::digest(credentials))))
 }
 
-/// Reads an ACL, and replaces the scheme `auth` with the caller's identities. Returns `None` if it is invalid.
+/// Reads an ACL, and replaces the scheme `auth` with the caller's identities. Returns `None` if it is
+/// invalid.
 pub(super) fn read(reader: &mut Reader, identities: &Identities) -> Result<Option<Acl>> {
     let requested = reader.list(|reader| Ok((reader.int()?, reader.string()?, reader.string()?)))?;
     ensure!(requested.len() <= MAX_ENTRIES, "an ACL has more than {MAX_ENTRIES} entries");
