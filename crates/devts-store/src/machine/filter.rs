@@ -26,12 +26,14 @@ pub(crate) struct Field<'a> {
     pub(crate) depth: usize,
     /// Whether the type being deserialized has this field.
     pub(crate) is_known: bool,
+    /// Whether this is a variant of an enum instead, which only [`Filtered::showing_variants`] reports.
+    pub(crate) is_variant: bool,
 }
 
 impl<'a> Field<'a> {
     /// Identifies a field that does not come from an input.
     pub(crate) fn named(parent: &'a str, name: &'a str) -> Field<'a> {
-        Field { parent, name, owner: "", depth: 0, is_known: true }
+        Field { parent, name, owner: "", depth: 0, is_known: true, is_variant: false }
     }
 }
 
@@ -208,7 +210,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Entries<'_, A> {
         };
         while let Some(name) = self.map.next_key_seed(Lookup(fields))? {
             let is_known = matches!(name, Cow::Borrowed(_));
-            if hides(Field { parent, name: &name, owner, depth, is_known }) {
+            if hides(Field { parent, name: &name, owner, depth, is_known, is_variant: false }) {
                 self.map.next_value::<IgnoredAny>()?;
                 continue;
             }
@@ -240,7 +242,11 @@ impl<'a, 'de, A: EnumAccess<'de>> EnumAccess<'de> for Filtered<'a, A> {
         let (name, variant) = self.inner.variant_seed(Lookup(scope.names.unwrap_or_default()))?;
         if let Cow::Borrowed(name) = name {
             if scope.shows_variants {
-                (scope.hides)(Field { depth: scope.depth, ..Field::named(scope.parent, name) });
+                (scope.hides)(Field {
+                    depth: scope.depth,
+                    is_variant: true,
+                    ..Field::named(scope.parent, name)
+                });
             }
             scope = scope.inside(name);
         }

@@ -90,7 +90,7 @@ impl Session {
     }
 }
 
-/// Applies a command of a connection. After any error, the client has to find out what has happened.
+/// Applies a command of a connection. After an error, the command may have been applied.
 pub(super) async fn apply(store: &Store, command: Command) -> Result<Applied> {
     store.apply(command).await?.map_err(|refusal| anyhow!("a command was refused: {refusal:?}"))
 }

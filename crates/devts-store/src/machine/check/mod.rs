@@ -22,10 +22,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 ///
 /// - After each command, every node has the same state, reply, events and pending timers as a reference
 ///   instance, even across restarts. So no timer is lost, and none fires twice.
-/// - No command depends on a field that is not serialized. Before each command, the reference state is encoded
-///   and decoded, and the command must have the same effect on that copy. A cache that `apply` rebuilds
-///   passes, and so does a field that only reads use. Above 64 KiB, only some commands get a copy, so keep the
-///   state of a test small.
+/// - No command depends on a field that is not serialized. Before each command, the reference state is
+///   encoded and decoded, and the command must have the same effect on that copy. A cache that `apply`
+///   rebuilds passes, and so does a field that only reads use. Above 64 KiB, only some commands get a copy,
+///   so keep the state of a test small.
 /// - A node omits no events of a command without sending `Lagged` to its subscribers, and repeats none unless
 ///   it has lost its Raft log.
 /// - Each command is applied at most once, and never after an error that says it was not applied.
@@ -33,8 +33,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 /// - The commands of one node are applied in the order of their calls, unless one has waited for an upgrade
 ///   or for space.
 ///
-/// States, replies and events may contain a `HashMap`. A `HashSet` in a state or an event is reported, because
-/// it is encoded like a list, in an order that differs between nodes.
+/// States, replies and events may contain a `HashMap`. A `HashSet` in a state or an event is reported,
+/// because it is encoded like a list, in an order that differs between nodes.
 ///
 /// # Examples
 ///

@@ -58,22 +58,15 @@ impl<M: Machine> Reference<M> {
     }
 
     pub(super) fn apply(&mut self, input: &Input<'_>) -> Result<Step, String> {
-        // Fixed intervals could keep missing one command of a periodic workload.
-        let random = hash_words(&[input.index]);
-        let new_copy = self.copy(random);
+        let copies = [self.lasting_copy.take().map(Ok), self.copy_for(input.index)];
         let first_timer = self.instance.timers.iter().next().map(|(_, timer)| timer.command.clone());
         let Applied { outcome, has_events, encoded } = self.instance.apply(input)?;
         self.encoded = encoded;
 
-        let renews_lasting_copy = (random >> 32).is_multiple_of(COMMANDS_PER_LASTING_COPY);
         let mut violation = None;
-        let copies = [self.lasting_copy.take().map(Ok), new_copy];
         for copy in copies.into_iter().flatten() {
             match copy.and_then(|copy| copy.follow(input, &self.instance, &outcome)) {
-                Ok(copy) if self.lasting_copy.is_none() || renews_lasting_copy => {
-                    self.lasting_copy = Some(copy)
-                }
-                Ok(_) => {}
+                Ok(copy) => self.offer_lasting_copy(copy, input.index),
                 Err(difference) => {
                     let variant = input.command().or(first_timer.as_deref()).and_then(variant_of::<M>);
                     violation = Some(explain(input.index, variant, &difference));
@@ -83,15 +76,35 @@ impl<M: Machine> Reference<M> {
         Ok(Step { digest: outcome.digest, has_events, violation })
     }
 
-    /// Decodes the state, unless it is large and `random` leaves out this command.
-    fn copy(&self, random: u64) -> Option<Result<Instance<M>, String>> {
+    /// Decodes the state, unless it is large and this command is left out.
+    fn copy_for(&self, index: u64) -> Option<Result<Instance<M>, String>> {
         let encoded = self.encoded.clone().or_else(|| encode(&self.instance.state).ok())?;
         let one_in = encoded.len().div_ceil(SMALL_STATE_BYTES) as u64;
         let timers = &self.instance.timers;
-        random.is_multiple_of(one_in).then(|| match decode(&encoded) {
+        Choice::Copy.is_drawn(index, one_in).then(|| match decode(&encoded) {
             Ok(state) => Ok(Instance { state, timers: timers.clone() }),
             Err(why) => Err(format!("the state before it cannot be decoded: {why}")),
         })
+    }
+
+    /// Keeps the first copy that has followed a command, and now and then the newer one instead.
+    fn offer_lasting_copy(&mut self, copy: Instance<M>, index: u64) {
+        if self.lasting_copy.is_none() || Choice::Renewal.is_drawn(index, COMMANDS_PER_LASTING_COPY) {
+            self.lasting_copy = Some(copy);
+        }
+    }
+}
+
+/// What happens only for random commands. A fixed interval could keep missing one of a periodic workload.
+#[derive(Clone, Copy)]
+enum Choice {
+    Copy,
+    Renewal,
+}
+
+impl Choice {
+    fn is_drawn(self, index: u64, one_in: u64) -> bool {
+        hash_words(&[self as u64, index]).is_multiple_of(one_in)
     }
 }
 
@@ -145,8 +158,7 @@ fn have_same_commands(left: &PendingTimers, right: &PendingTimers) -> bool {
 fn variant_of<M: Machine>(command: &[u8]) -> Option<String> {
     let variant = OnceCell::new();
     visit_names::<M::Command>(command, &|name| {
-        let is_variant = name.owner.is_empty();
-        if is_variant {
+        if name.is_variant {
             variant.get_or_init(|| name.name.to_owned());
         }
     });
