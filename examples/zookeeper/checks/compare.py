@@ -15,6 +15,8 @@ from servers import PROGRAMS, Cluster, Example, ZooKeeper, build
 
 ZNODES = 200_000
 SECONDS = 3
+# Now and then, ZooKeeper closes the connection of a client.
+ZOOKEEPER_ATTEMPTS = 3
 # For the just-in-time compiler of the JVM.
 WARM_UP = [("get", 5), ("set", 15)]
 # The first follows the writes of the warm-up. A single client uses a follower.
@@ -65,6 +67,17 @@ def measure(cluster: Cluster) -> dict[str, float]:
     return figures
 
 
+def measure_new(start: type[Example | ZooKeeper], attempts: int) -> dict[str, float]:
+    try:
+        with tempfile.TemporaryDirectory(prefix="devts-zookeeper-") as name, start(pathlib.Path(name)) as cluster:
+            return measure(cluster)
+    except subprocess.CalledProcessError:
+        if attempts == 1:
+            raise
+        print("a client has failed, so this round is repeated", flush=True)
+        return measure_new(start, attempts - 1)
+
+
 def report(ours: list[dict[str, float]], theirs: list[dict[str, float]]) -> None:
     print(f"\n{'medians of the rounds':52}{'example':>10}{'ZooKeeper':>11}{'ratio':>7}  range of the ratio")
     for name in ours[0]:
@@ -82,8 +95,7 @@ def main(arguments: list[str]) -> None:
     for number in range(int(arguments[0]) if arguments else 5):
         for start in list(results)[:: -1 if number % 2 else 1]:
             print(f"round {number + 1}: {start.__name__}", flush=True)
-            with tempfile.TemporaryDirectory(prefix="devts-zookeeper-") as name, start(pathlib.Path(name)) as cluster:
-                results[start].append(measure(cluster))
+            results[start].append(measure_new(start, ZOOKEEPER_ATTEMPTS if start is ZooKeeper else 1))
     report(results[Example], results[ZooKeeper])
 
 

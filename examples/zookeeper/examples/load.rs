@@ -147,7 +147,7 @@ async fn measure<I: Iterator<Item = Request>>(
     latencies.sort();
     let p99 = latencies.get(latencies.len() * 99 / 100).context("no request was sent")?;
     println!(r#"{{"rate": {rate:.0}, "p99_ms": {:.3}}}"#, p99.as_secs_f64() * 1e3);
-    // ZooKeeper sometimes closes the connection without a response to this.
+    // The figures are complete, so a failure no longer matters.
     join_all(clients.iter_mut().map(|client| client.call((opcode::CLOSE, Writer::default())))).await;
     Ok(())
 }
