@@ -829,6 +829,16 @@ TESTED = [
      "} else if is_rolled_back {", "} else if is_rolled_back && false {",
      "a subscriber misses the commands that reuse the indexes of a rolled-back Raft log",
      "-p devts-store --test it rollback_of_the_store_under_a_running_node_is_reported_as_a_lag"),
+    ("observers-precede-events", f"{STORE}/machine/running.rs",
+     "self.announcer.on_applied(input.index, collected, node);",
+     "self.observers.mark_changed(&changed); self.observers.notify(&*self.running.state, |_| ()); "
+     "self.announcer.on_applied(input.index, collected, node);",
+     "an observer sees a state before its events are queued",
+     "-p devts-store --test it events_are_queued_before_a_local_read_or_an_observer_sees_their_command"),
+    ("bootstrap-stays-allowed", f"{STORE}/server/life_cycle/mod.rs",
+     "is_bootstrap_allowed &= !member.has_had_leader();", "is_bootstrap_allowed &= true;",
+     "one call of `allow_bootstrap` lets an empty store replace a lost one",
+     "-p devts-store --test it permission_to_bootstrap_creates_only_one_store"),
     # ---- one sick instance
     ("broken-worker-keeps-claiming", "crates/devts-nodes/src/queue/worker/streak.rs",
      "self.first_attempts >= SUSPECT_AFTER ||", "self.first_attempts == u64::MAX &&",

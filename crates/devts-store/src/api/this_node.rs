@@ -78,6 +78,8 @@ impl<M: Machine> StoreHandle<M> {
     /// Lets this node create an empty store although it has joined with
     /// [`bootstrap(false)`](devts::Builder::bootstrap). This has no effect on a store that exists.
     ///
+    /// The permission ends once the node belongs to a store that has had a leader, and when the node stops.
+    ///
     /// # Errors
     ///
     /// [`StoreError::Stopped`] and [`StoreError::InTurn`], as for [`StoreHandle::get`].

@@ -3,6 +3,7 @@
 use crate::placement::{NEVER, start_all};
 use devts::sim::{self, Fault};
 use devts::{Process, Result};
+use devts_fixtures::disks::wipe;
 use devts_fixtures::store::hosts::with_hosts;
 use devts_fixtures::store::machines::{Order, Stock};
 use devts_fixtures::{SECOND, logs};
@@ -151,6 +152,27 @@ fn messages_name_variables_only_if_the_process_has_read_them() {
             Process::from_vars([("DEVTS_BOOTSTRAP", "never")])?.with_runtime(hosts[1].clone());
         Services::start(&from_variables).await?;
         assert!(from_variables.ready().unwrap_err().to_string().contains("DEVTS_BOOTSTRAP=never"));
+        Ok(())
+    });
+}
+
+#[test]
+fn permission_to_bootstrap_creates_only_one_store() {
+    with_hosts(7, async |world, hosts| {
+        let process = process(&hosts[0], "");
+        let store = Store::on(process.disk("stock")?).machine::<Stock>();
+        let store = StoreHandle::from(process.join(store).bootstrap(false).await?);
+        assert_eq!(store.apply(Order::Tea(1)).await, Err(StoreError::NoMajority));
+        store.allow_bootstrap().await?;
+        assert_eq!(store.apply(Order::Tea(1)).await?, 1);
+
+        // The volume fails, and an empty one takes its place while the process runs.
+        wipe(&hosts[0], "data/stock");
+        hosts[0].disk().fail_next_sync();
+        assert!(store.apply(Order::Tea(1)).await.is_err());
+        world.sleep(10 * SECOND).await;
+        assert_eq!(store.apply(Order::Tea(1)).await, Err(StoreError::NoMajority));
+        assert!(process.ready().unwrap_err().to_string().contains("an empty store is forbidden"));
         Ok(())
     });
 }

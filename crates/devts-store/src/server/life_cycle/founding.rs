@@ -68,7 +68,7 @@ impl Known {
                 "no instance has the store's data, and an empty store is forbidden by {no_bootstrap} or {}. Start \
                  the instances that have the data or a database to import, or restore a backup. If the \
                  store is new and should start empty, as after a first `Streams::start`, deploy once \
-                 without that setting",
+                 without that setting, or let the program call `allow_bootstrap`",
                 Setting::StartAlone.name_on(cx)
             ),
             Obstacle::DataOnNonVoter(disk) => format!(

@@ -307,6 +307,8 @@ impl Server {
                 blank.known
             }
             Phase::Member(member) => {
+                // Otherwise, a later loss of all disks would be taken for another first start.
+                self.common.is_bootstrap_allowed &= !member.has_had_leader();
                 let applied = member.replica.applied();
                 let mut map = member.replica.into_map();
                 discard(cx, std::mem::take(&mut map.machine));
