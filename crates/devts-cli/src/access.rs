@@ -1,7 +1,7 @@
 //! Connects a command to a cluster. The command joins as a guest and leaves when it is done.
 
 use crate::failure::Failure;
-use crate::instances::list_kinds;
+use crate::kinds;
 use crate::output::Lines;
 use devts::__private::RequiredCredential;
 use devts::closures::{App, AppNode};
@@ -11,9 +11,9 @@ use devts::remote::KnownNode;
 use devts::security::{Certificates, Keyring, Protection};
 use devts::settings::ToSeeds;
 use devts::stats::{PeerStats, Way};
-use devts::{Cluster, NodeHandle};
+use devts::{Cluster, Member, NodeHandle};
 use futures_util::future::{Either, select};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::PathBuf;
 use std::pin::pin;
@@ -52,8 +52,8 @@ pub(crate) struct Access {
     /// Name of the cluster, if it has one. Defaults to DEVTS_CLUSTER
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// If the instance at ADDR runs several nodes, use its node of this kind, for example to select one of
-    /// two stores
+    /// Use only the nodes of this kind, for example to select one of two stores. The instance at ADDR must
+    /// run one, unless the command concerns a whole store, as a backup does
     #[arg(long, value_name = "KIND")]
     via: Option<String>,
     /// Timeout for joining the cluster and for each request
@@ -72,11 +72,18 @@ fn address(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
+/// Where `--via` must find a node of its kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Scope {
+    Instance,
+    Cluster,
+}
+
 /// This command's guest node, joined to a cluster.
 pub(crate) struct Guest<S = ()> {
     node: NodeHandle<AppNode<S>>,
     /// The members that the address on the command line reached, directly or through a tunnel: all nodes of
-    /// that instance, or those selected by `--via`. Never empty.
+    /// that instance, or those selected by `--via` if it runs any. Never empty.
     pub(crate) hosts: Vec<KnownNode>,
     /// The node kind given with `--via`.
     pub(crate) via: Option<String>,
@@ -106,20 +113,24 @@ impl Access {
         self.run_as_guest_with(devts::closures::app("guest").state(()), command).await
     }
 
+    /// Like [`Access::run_as_guest`], for a command that concerns all nodes of a kind, wherever they run.
+    pub(crate) async fn run_on_cluster(
+        &self,
+        command: impl AsyncFnOnce(&Guest) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        self.join(devts::closures::app("guest").state(()), Scope::Cluster).await?.run(command).await
+    }
+
     /// Like [`Access::run_as_guest`], but joins with `app`, so that the guest can handle events.
     pub(crate) async fn run_as_guest_with<S: Send + 'static>(
         &self,
         app: App<S>,
         command: impl AsyncFnOnce(&Guest<S>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let guest = self.join(app).await?;
-        let result = command(&guest).await;
-        let left = guest.node.stop().await;
-        result?;
-        Ok(left?)
+        self.join(app, Scope::Instance).await?.run(command).await
     }
 
-    async fn join<S: Send + 'static>(&self, app: App<S>) -> Result<Guest<S>, Failure> {
+    async fn join<S: Send + 'static>(&self, app: App<S>, scope: Scope) -> Result<Guest<S>, Failure> {
         let timeout = self.timeout();
         let mut local = probe_seeds(&self.address.to_seeds(), timeout)?;
         local.set_port(0); // let the OS pick a port
@@ -136,7 +147,7 @@ impl Access {
             joining = joining.security(protection).bind(local);
         }
         let node = joining.await.map_err(|error| self.join_failure(&error))?;
-        match self.hosts(&node) {
+        match self.hosts(&node, scope) {
             Ok(hosts) => {
                 // A loopback address means that the member runs on this machine or behind a tunnel. In both
                 // cases "localhost" should refer to the member's machine.
@@ -151,26 +162,24 @@ impl Access {
     }
 
     /// Returns the value for [`Guest::hosts`], sorted by kind.
-    fn hosts(&self, guest: &Cluster) -> Result<Vec<KnownNode>, Failure> {
+    fn hosts(&self, guest: &Cluster, scope: Scope) -> Result<Vec<KnownNode>, Failure> {
         let view = guest.view();
         let members = || view.iter().filter(|member| !member.is_guest());
         let sponsor = members().find(|member| Some(member.id) == guest.joined_through());
         let Some(sponsor) = sponsor.or_else(|| members().next()) else {
             return Err(Failure::no_cluster(format!("the cluster at {} has no members left", self.address)));
         };
-        let instance = members().filter(|member| member.address == sponsor.address);
-        let selected =
-            instance.clone().filter(|member| self.via.as_ref().is_none_or(|via| *via == member.kind));
-        let mut hosts: Vec<KnownNode> = selected.map(KnownNode::from).collect();
-        if hosts.is_empty() {
-            return Err(Failure::not_found(format!(
-                "`--via` matches no node of the instance at {}; its node kinds are: {}",
-                sponsor.address,
-                list_kinds(instance.map(|member| &*member.kind))
-            )));
+        let mut hosts = Vec::from_iter(members().filter(|member| member.address == sponsor.address));
+        let is_selected = |member: &&Member| self.via.as_ref().is_none_or(|via| *via == member.kind);
+        if hosts.iter().any(is_selected) {
+            hosts.retain(is_selected);
+        } else if scope == Scope::Instance {
+            return Err(no_such_kind(&format!("the instance at {}", sponsor.address), hosts));
+        } else if !members().any(|member| is_selected(&member)) {
+            return Err(no_such_kind("the cluster", members().collect()));
         }
         hosts.sort_by(|a, b| a.kind.cmp(&b.kind));
-        Ok(hosts)
+        Ok(hosts.into_iter().map(KnownNode::from).collect())
     }
 
     fn cluster_name(&self) -> Result<Option<String>, Failure> {
@@ -231,6 +240,14 @@ impl Access {
         };
         Failure::no_cluster(format!("cannot join the cluster at {}: {error}{hint}", self.address))
     }
+}
+
+fn no_such_kind(place: &str, members: Vec<&Member>) -> Failure {
+    let kinds = BTreeSet::from_iter(members.iter().map(|member| &*member.kind));
+    Failure::not_found(format!(
+        "`--via` matches no node of {place}; its node kinds are: {}",
+        kinds::list(kinds)
+    ))
 }
 
 /// Returns what to tell the user if an encrypted cluster has refused a connection without TLS.
@@ -316,6 +333,16 @@ fn probe(seed: &str, timeout: Duration, found: &Sender<ProbeResult>) {
             let local = TcpStream::connect_timeout(&address, timeout).and_then(|stream| stream.local_addr());
             found.send(local.map_err(|error| (seed, format!("{address}: {error}"))))
         });
+    }
+}
+
+impl<S: Send + 'static> Guest<S> {
+    /// Runs the command, and leaves.
+    async fn run(self, command: impl AsyncFnOnce(&Self) -> Result<(), Failure>) -> Result<(), Failure> {
+        let result = command(&self).await;
+        let left = self.node.stop().await;
+        result?;
+        Ok(left?)
     }
 }
 

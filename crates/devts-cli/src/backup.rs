@@ -42,7 +42,7 @@ impl Backup {
                 Either::Left(_) => Err(Failure::other("interrupted before the backup was complete")),
                 Either::Right((result, _)) => result,
             };
-        self.access.run_as_guest(command).await
+        self.access.run_on_cluster(command).await
     }
 
     async fn back_up(&self, guest: &Guest) -> Result<(), Failure> {

@@ -2,7 +2,8 @@
 
 use crate::access::Guest;
 use crate::failure::Failure;
-use crate::instances::{has_shared_address, list_kinds};
+use crate::instances::has_shared_address;
+use crate::kinds;
 use crate::output::{BAD, GOOD, Lines, WARNING, one_line};
 use anstyle::Style;
 use devts::membership::{Membership, MembershipEvent, PeerEvent};
@@ -132,7 +133,7 @@ impl fmt::Display for Merged {
             return change.fmt(f);
         }
         let Change { change, node, why, style } = &self.0[0];
-        let kinds = list_kinds(self.0.iter().map(|change| &*change.node.kind));
+        let kinds = kinds::abridge(self.0.iter().map(|change| &*change.node.kind));
         write!(f, "{style}{change}{style:#} instance {} ({})", node.address, one_line(&kinds))?;
         why.iter().try_for_each(|why| write!(f, ": {}", one_line(why)))
     }

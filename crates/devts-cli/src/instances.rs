@@ -1,5 +1,6 @@
 //! Groups nodes into instances. The nodes of a `devts::Process` share an address and form one instance.
 
+use crate::kinds;
 use crate::nodes::Nodes;
 use devts::membership::GUEST;
 use devts::remote::{KnownNode, NodeState};
@@ -62,7 +63,7 @@ impl<'a> Instance<'a> {
     }
 
     pub(crate) fn kinds(&self) -> String {
-        list_kinds(self.nodes.iter().map(|node| &*node.kind))
+        kinds::abridge(self.nodes.iter().map(|node| &*node.kind))
     }
 
     pub(crate) fn severity(&self) -> Severity {
@@ -76,7 +77,7 @@ impl<'a> Instance<'a> {
         if worst.clone().count() == self.nodes.len() {
             return state;
         }
-        format!("{state} (only {})", list_kinds(worst.map(|node| &*node.kind)))
+        format!("{state} (only {})", kinds::abridge(worst.map(|node| &*node.kind)))
     }
 }
 
@@ -97,13 +98,6 @@ pub(crate) fn is_replaced(node: &KnownNode, known: &[&KnownNode]) -> bool {
         other.address == node.address && other.kind == node.kind && is_newer
     };
     !Nodes::is_member(node) && known.iter().any(is_successor)
-}
-
-/// Formats node kinds as an alphabetical list.
-pub(crate) fn list_kinds<'a>(kinds: impl IntoIterator<Item = &'a str>) -> String {
-    let mut kinds: Vec<&str> = kinds.into_iter().collect();
-    kinds.sort_unstable();
-    kinds.join(", ")
 }
 
 #[cfg(test)]

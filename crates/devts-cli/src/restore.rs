@@ -81,7 +81,7 @@ impl Input {
 impl Restore {
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let input = Input::open(&self.file).map_err(|error| self.cannot_read(error))?;
-        self.access.run_as_guest(async |guest| self.restore(input, guest).await).await
+        self.access.run_on_cluster(async |guest| self.restore(input, guest).await).await
     }
 
     fn cannot_read(&self, error: impl Into<Failure>) -> Failure {

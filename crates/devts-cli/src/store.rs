@@ -21,7 +21,7 @@ enum Verb {
     /// Show the leader and the replicas of every store, and what is wrong with them
     ///
     /// The exit code is 0 if all stores are healthy, 7 if one works but needs attention, and 8 if one has no
-    /// leader. `--via` selects one store.
+    /// leader. More than four stores get one line each. `--via` selects one store.
     Status(StoreStatus),
     /// Make the instance at ADDR the leader of its stores
     ///
@@ -57,10 +57,10 @@ impl Store {
             Verb::Status(status) => status.run().await,
             Verb::Lead { access } => store_lead::run(access).await,
             Verb::Recover { access, yes } => {
-                access.run_as_guest(async |guest| recover(guest, access, *yes).await).await
+                access.run_on_cluster(async |guest| recover(guest, access, *yes).await).await
             }
             Verb::Reinstate { access } => {
-                access.run_as_guest(async |guest| reinstate(guest, access).await).await
+                access.run_on_cluster(async |guest| reinstate(guest, access).await).await
             }
         }
     }

@@ -3,13 +3,12 @@
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
 use crate::nodes::Nodes;
-use crate::output::{BAD, BOLD, GOOD, WARNING, bytes, format_duration, json, line, one_line};
-use crate::table::{Cell, table};
+use crate::output::{json, line};
+use crate::store_tables::render;
 use crate::terminal;
-use anstyle::Style;
-use devts::remote::{Names, NodeState};
+use devts::remote::NodeState;
 use devts_nodes::store::Store;
-use devts_nodes::store::internal::{Health, ReplicaOverview, StoreOverview, status_within};
+use devts_nodes::store::internal::{Health, StoreOverview, status_within};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -32,7 +31,7 @@ impl StoreStatus {
             true => guest.until_stopped(None, self.follow(guest)).await,
             false => self.check(guest).await,
         };
-        self.access.run_as_guest(command).await
+        self.access.run_on_cluster(command).await
     }
 
     async fn check(&self, guest: &Guest) -> Result<(), Failure> {
@@ -84,56 +83,4 @@ impl StoreStatus {
         stores.retain(|store| guest.via.as_ref().is_none_or(|kind| *kind == store.kind));
         Ok(stores)
     }
-}
-
-fn render(stores: &[StoreOverview], now: Duration) -> String {
-    stores.iter().map(|store| render_store(store, now)).collect::<Vec<_>>().join("\n\n")
-}
-
-fn render_store(store: &StoreOverview, now: Duration) -> String {
-    let style = match store.health {
-        Health::Healthy => GOOD,
-        Health::Degraded => WARNING,
-        Health::Unavailable => BAD,
-    };
-    let kind = one_line(&store.kind);
-    let mut lines =
-        vec![format!("{BOLD}{kind}{BOLD:#} is {style}{}{style:#}: {}", store.health, store.summary)];
-    let has_zones = store.replicas.iter().any(|replica| replica.zone.is_some());
-    let address = if has_zones { "address (zone)" } else { "address" };
-    let head = ["node", address, "role", "state", "applied", "behind", "log", "transfer", "compared"];
-    lines.push(table(head, store.replicas.iter().map(|replica| row(replica, now))));
-    lines.extend(store.problems.iter().map(|problem| format!("{style}!{style:#} {}", one_line(problem))));
-    lines.join("\n")
-}
-
-fn row(replica: &ReplicaOverview, now: Duration) -> [Cell; 9] {
-    let or_dash = |text: Option<String>| Cell::from(text.unwrap_or_else(|| "-".into()));
-    let style = match (&replica.problem, replica.can_serve) {
-        (None, _) => GOOD,
-        (Some(_), true) => WARNING,
-        (Some(_), false) => BAD,
-    };
-    let transfer = replica.transfer_bytes.map(|done| match replica.transfer_size {
-        Some(size) => format!("{} of {}", bytes(done as f64), bytes(size as f64)),
-        None => bytes(done as f64),
-    });
-    let age = |at| format_duration(now.saturating_sub(Duration::from_millis(at)).as_secs_f64());
-    let compared = match replica.compared_at {
-        _ if replica.differs => Cell::styled("differs", BAD),
-        at => or_dash(at.map(|at| format!("equal, {} ago", age(at)))),
-    };
-    let zone = replica.zone.as_ref().map(|zone| format!(" ({zone})")).unwrap_or_default();
-    let behind = replica.behind.map_or_else(|| "-".into(), |behind| behind.to_string());
-    [
-        or_dash(replica.node.map(|node| Names::among([]).of(node).to_string())),
-        or_dash(replica.address.map(|address| format!("{address}{zone}"))),
-        replica.role.into(),
-        Cell::styled(replica.state, style),
-        or_dash(replica.applied.map(|index| index.to_string())),
-        Cell::styled(behind, if replica.problem.is_some() { style } else { Style::new() }),
-        or_dash(replica.log_bytes.map(|len| bytes(len as f64))),
-        or_dash(transfer),
-        compared,
-    ]
 }

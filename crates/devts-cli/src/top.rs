@@ -2,7 +2,8 @@
 
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
-use crate::instances::{has_shared_address, list_kinds};
+use crate::instances::has_shared_address;
+use crate::kinds;
 use crate::nodes::Nodes;
 use crate::output::{BAD, bytes, json, line};
 use crate::table::{Cell, truncated_table};
@@ -163,7 +164,7 @@ fn by_instance(rows: &[Row]) -> Vec<Row> {
     }
     let combine = |(address, rows): (SocketAddr, Vec<&Row>)| Row {
         name: address.to_string(),
-        kind: list_kinds(rows.iter().map(|row| &*row.kind)),
+        kind: kinds::abridge(rows.iter().map(|row| &*row.kind)),
         error: rows.iter().find_map(|row| row.error.clone()),
         emitted_per_second: rows.iter().map(|row| row.emitted_per_second).sum(),
         // Every node receives every event, so a sum would count each event several times.

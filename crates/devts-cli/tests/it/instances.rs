@@ -210,6 +210,37 @@ fn store_commands_find_the_store_behind_a_shared_port() {
 }
 
 #[test]
+fn many_stores_get_one_line_each_and_any_instance_reaches_them() {
+    let process = Process::temporary().unwrap();
+    let first = Member::of(process.join(Quiet));
+    for number in 8..13 {
+        let store = Store::open(process.path(number.to_string()).unwrap()).unwrap().machine::<Bank>();
+        let bank = StoreHandle::from(first.add(process.join(store).name(number.to_string())));
+        first.block_on(bank.apply(number)).unwrap();
+    }
+    let without_stores = Member::of(devts::join(first.address(), Quiet));
+    without_stores.wait_for(7);
+    without_stores.wait_until_ready();
+    let port = &without_stores.port();
+
+    let status = text(&["store", "status", port]);
+    assert!(status.starts_with("5 stores: 5 healthy. "), "{status}");
+    let kinds = Vec::from_iter(status.lines().skip(2).filter_map(|line| line.split(' ').next()));
+    assert_eq!(kinds, Vec::from_iter((8..13).map(|number| format!("raft-store/bank#{number}"))));
+    assert!(text(&["members", port]).contains("  quiet, raft-store/bank (5 names)  "));
+
+    let via = |command: &[&str]| text(&[command, &["--via", "raft-store/bank#9"]].concat());
+    assert!(via(&["store", "status", port]).starts_with("raft-store/bank#9 is healthy: "));
+    let file = &process.path("backup").unwrap().display().to_string();
+    via(&["backup", port, file]);
+    assert_eq!(via(&["restore", port, file, "--replace"]), "restored raft-store/bank#9\n");
+    let (code, error) = failure(&["store", "lead", port, "--via", "raft-store/bank#9"]);
+    assert_eq!((code, error.contains("no node of the instance")), (4, true), "{error}");
+    let (code, error) = failure(&["backup", port, file, "--via", "9"]);
+    assert_eq!((code, error.contains("raft-store/bank#9, raft-store/bank#10")), (4, true), "{error}");
+}
+
+#[test]
 fn command_uses_the_certificate_of_a_running_instance_from_the_environment() {
     let directory = std::env::temp_dir().join(format!("devts-cli-machine-{}", std::process::id()));
     let mut params = rcgen::CertificateParams::default();
