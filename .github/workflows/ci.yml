@@ -43,7 +43,7 @@ jobs:
         run: |
           version=$(awk -F '"' '/^rust-version/ { print $2 }' Cargo.toml)
           rustup toolchain install "$version" --profile minimal
-          cargo "+$version" check --locked --workspace --all-features --exclude devts-recipes --exclude devts-redb --exclude devts-sqlite --exclude devts-system-tests # their dependencies need a newer one
+          cargo "+$version" check --locked --workspace --all-features --exclude devts-recipes --exclude devts-redb --exclude devts-shards --exclude devts-sqlite --exclude devts-system-tests # their dependencies need a newer one
   book:
     runs-on: ubuntu-latest
     timeout-minutes: 20

@@ -1,4 +1,4 @@
-"""Runs the servers that the checks of the examples `etcd` and `zookeeper` test, on loopback."""
+"""Runs the servers that the checks of the examples `etcd`, `shards` and `zookeeper` test, on loopback."""
 import os
 import pathlib
 import signal

@@ -26,7 +26,7 @@ const COMPARED_ENCODING: u32 = 1;
 
 /// An enum, so that a later release can add commands.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Command {
+pub enum Command {
     /// A key and its new value. `None` deletes the key.
     Set(String, Option<String>),
     /// Raises the version under which all later commands run.
@@ -38,14 +38,16 @@ pub(crate) enum Command {
 ///
 /// The store holds a command back until all replicas know its variants. It would not notice a new number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Version {
+pub enum Version {
+    /// The version with which a store starts.
     First = 1,
     /// Deleting a key that has no value changes nothing, instead of adding a tombstone to the feed.
     Second = 2,
 }
 
 impl Version {
-    pub(crate) fn from_number(number: u8) -> Result<Version> {
+    /// Fails for a version that this binary does not know.
+    pub fn from_number(number: u8) -> Result<Version> {
         let known = [Version::First, Version::Second].into_iter().find(|version| *version as u8 == number);
         known.ok_or_else(|| {
             Error::msg(format!(
@@ -59,20 +61,24 @@ impl Version {
     }
 }
 
+/// The latest change of a key.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Change {
-    pub(crate) index: u64,
-    pub(crate) key: String,
+pub struct Change {
+    /// The index of its command.
+    pub index: u64,
+    /// The key that has changed.
+    pub key: String,
     /// `None` is a tombstone, from which subscribers learn of a deletion.
-    pub(crate) value: Option<String>,
+    pub value: Option<String>,
 }
 
 /// The store applies commands to one clone, while requests read from the others.
 #[derive(Clone)]
-pub(crate) struct Tables(Arc<Database>);
+pub struct Tables(Arc<Database>);
 
 impl Tables {
-    pub(crate) fn open(disk: Arc<dyn Disk>) -> Result<Tables> {
+    /// Opens the database on `disk`, and creates it if there is none.
+    pub fn open(disk: Arc<dyn Disk>) -> Result<Tables> {
         let create_tables = |database: &Database| {
             let transaction = begin_write(database)?;
             Writer::open(&transaction)?;
@@ -81,14 +87,16 @@ impl Tables {
         Ok(Tables(Arc::new(backend::open(&*disk, create_tables)?)))
     }
 
-    pub(crate) fn version(&self) -> Result<Version> {
+    /// Returns the version under which the next command runs.
+    pub fn version(&self) -> Result<Version> {
         match self.0.begin_read()?.open_table(VERSION) {
             Err(TableError::TableDoesNotExist(_)) => Ok(Version::First), // a file of the first release
             table => Version::read(&table?),
         }
     }
 
-    pub(crate) fn get(&self, key: &str) -> Result<Option<String>> {
+    /// Reads the local tables, which may be stale.
+    pub fn get(&self, key: &str) -> Result<Option<String>> {
         let transaction = self.0.begin_read()?;
         let Some(index) = transaction.open_table(KEYS)?.get_owned(key)? else { return Ok(None) };
         let change = transaction.open_table(CHANGES)?.get_owned(index.value())?;
@@ -96,7 +104,7 @@ impl Tables {
     }
 
     /// The iterator owns a read transaction, so later writes do not affect it.
-    pub(crate) fn changes_after(&self, index: u64) -> Result<impl Iterator<Item = Result<Change>> + use<>> {
+    pub fn changes_after(&self, index: u64) -> Result<impl Iterator<Item = Result<Change>> + use<>> {
         let entries = self.0.begin_read()?.open_table(CHANGES)?.range_owned((Excluded(index), Unbounded))?;
         Ok(entries.map(|entry| {
             let (index, change) = entry?;

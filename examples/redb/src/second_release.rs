@@ -2,9 +2,9 @@
 //!
 //! Every write deletes a key that does not exist, which is what the two versions do differently.
 
-use crate::machine::{Command, Tables, Version};
 use devts::sim::{Release, seeds};
 use devts::{Error, Process, Result};
+use devts_redb::machine::{Command, Tables, Version};
 use devts_store::{At, DiskMachine, OnDisk, Snapshot, Store, StoreHandle};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -1,13 +1,12 @@
 //! Runs redb on simulated disks: as it is, with planted mistakes, and with a subscriber of its feed.
 
-use crate::machine::{Change, Command, Tables, Version};
+use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::host::Rng;
 use devts::sim::{self, Fault, World};
-use devts::{Process, Result};
+use devts_redb::machine::{Change, Command, Tables, Version};
 use devts_store::{At, DiskMachine, OnDisk, Snapshot, Store, StoreHandle, kit};
 use futures_util::future::{try_join, try_join_all};
-use std::path::Path;
 
 fn command(rng: &mut Rng) -> Command {
     if rng.percent(1) {
@@ -35,12 +34,6 @@ fn tables_survive_faults() -> Result {
     let counts = kit::check(3, Tables::open, command, state)?;
     eprintln!("{counts:#?}");
     Ok(())
-}
-
-#[test]
-fn restart_after_a_crash_needs_no_repair_scan() -> Result {
-    let open = |path: &Path| Tables::open(Process::from_vars([("DEVTS_DATA", path)])?.disk("redb")?);
-    crate::crash::assert_no_repair_scan(open, "redb/data.redb")
 }
 
 #[derive(Clone, Copy, PartialEq)]

@@ -1,9 +1,10 @@
-//! Versions, compared records and installs, without a store.
+//! Versions, compared records, installs and crashes, without a store.
 
 use super::*;
 use devts::Process;
 use devts::rt::Runtime;
 use devts::sim::World;
+use std::path::Path;
 use std::time::Duration;
 
 struct Replica {
@@ -137,4 +138,10 @@ fn large_install_is_fsynced_while_it_is_written() -> Result {
     let unsynced = syncs.chunk_by(u64::eq).map(|records| records.len() * VALUE_BYTES).max();
     assert!(unsynced <= Some(9 << 20), "{unsynced:?} bytes without an fsync");
     Ok(())
+}
+
+#[test]
+fn restart_after_a_crash_needs_no_repair_scan() -> Result {
+    let open = |path: &Path| Tables::open(Process::from_vars([("DEVTS_DATA", path)])?.disk("redb")?);
+    crate::crash::assert_no_repair_scan(open, "redb/data.redb")
 }

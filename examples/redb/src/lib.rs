@@ -1,0 +1,6 @@
+//! The state machine of the example, which the example `shards` runs too.
+
+mod backend;
+#[cfg(test)]
+mod crash;
+pub mod machine;

@@ -1,0 +1,36 @@
+//! `Shard`: this instance's replica of one shard. Only this file knows the state machine.
+
+use devts::Process;
+use devts::toolkit::unblock_disk;
+use devts_redb::machine::{Command, Tables};
+use devts_store::{OnDisk, Store, StoreError, StoreHandle};
+
+/// A replica of a shard.
+#[derive(Clone)]
+pub struct Shard {
+    pub(crate) store: StoreHandle<OnDisk<Tables>>,
+    tables: Tables,
+}
+
+impl Shard {
+    /// All files of the shard are in the directory `name`.
+    pub(crate) async fn join(process: &Process, name: &str) -> devts::Result<Shard> {
+        let tables = Tables::open(process.disk(format!("{name}/redb"))?)?;
+        let store = Store::on(process.disk(format!("{name}/raft"))?).disk_machine(tables.clone());
+        // Otherwise, three instances that wrongly list this shard would create an empty one.
+        let store = process.join(store).name(name).bootstrap(false).await?;
+        Ok(Shard { store: store.into(), tables })
+    }
+
+    /// Sets the value of a key, or deletes it.
+    pub async fn set(&self, key: String, value: Option<String>) -> Result<(), StoreError> {
+        self.store.apply(Command::Set(key, value)).await.map(drop)
+    }
+
+    /// Reads linearizably.
+    pub async fn get(&self, key: String) -> devts::Result<Option<String>> {
+        self.store.barrier().await?;
+        let tables = self.tables.clone();
+        unblock_disk(self.store.node(), move || tables.get(&key)).await
+    }
+}

@@ -1,0 +1,8 @@
+//! Runs the example in the simulator, without its HTTP server.
+
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
+
+mod clients;
+mod fleet;
+mod mistakes;
+mod moves;
