@@ -52,6 +52,13 @@ pub(crate) struct NoSpace {
     pub(crate) command: Option<CommandName>,
 }
 
+impl Files {
+    /// Returns whether the files hold the image of a [complete trial](Trial::Complete).
+    pub(crate) fn is_trial(&self) -> bool {
+        self.applied.founder == Some(TRIAL)
+    }
+}
+
 /// How far a machine may go when it tries the image of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Trial {
@@ -239,7 +246,7 @@ impl Engine {
     /// Files that cannot be read count as empty if they have never yielded a record, and
     /// [may be new](may_be_new).
     pub(crate) fn untouched_image(&mut self) -> Result<Option<Image>, Postponed> {
-        if self.files.applied.index > 0 || self.files.applied.founder == Some(TRIAL) {
+        if self.files.applied.index > 0 || self.files.is_trial() {
             return Ok(None);
         }
         let pinned = self.machine.snapshot().and_then(|mut rest| Ok((rest.next().transpose()?, rest)));

@@ -120,7 +120,9 @@ impl StoreOverview {
         };
         let working = replicas.iter().filter(works).count() as u64;
         let tolerated = tolerated.unwrap_or(0).min(working.saturating_sub(newest.voters / 2 + 1));
-        let of_store = worst.and_then(|report| report.problem.clone());
+        // Without a leader, an outdated replica counts voters that the table does not show.
+        let of_newest = newest.availability.as_ref().filter(|_| leader.is_none());
+        let of_store = of_newest.into_iter().chain(worst).find_map(|report| report.problem.clone());
         let problems: Vec<String> = of_store.into_iter().chain(problems_of(&replicas)).collect();
         let is_well = problems.is_empty() && replicas.iter().all(|replica| replica.problem.is_none());
         let mut overview = StoreOverview {

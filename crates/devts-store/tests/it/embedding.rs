@@ -152,6 +152,10 @@ fn messages_name_variables_only_if_the_process_has_read_them() {
             Process::from_vars([("DEVTS_BOOTSTRAP", "never")])?.with_runtime(hosts[1].clone());
         Services::start(&from_variables).await?;
         assert!(from_variables.ready().unwrap_err().to_string().contains("DEVTS_BOOTSTRAP=never"));
+
+        let overridden = Process::from_vars([("DEVTS_BOOTSTRAP", "auto")])?.with_runtime(hosts[2].clone());
+        Services::builder().bootstrap(false).start(&overridden).await?;
+        assert!(overridden.ready().unwrap_err().to_string().contains("`bootstrap(false)`"));
         Ok(())
     });
 }

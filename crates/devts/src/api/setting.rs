@@ -28,7 +28,9 @@ pub enum Setting {
 impl Setting {
     /// Returns the name for a message of this node.
     pub fn name_on(self, node: &Cluster) -> &'static str {
-        self.name(node.core.joining.settings.has_variables)
+        let settings = &node.core.joining.settings;
+        let is_set_in_code = matches!(self, Setting::NoBootstrap) && settings.forbids_bootstrap_in_code;
+        self.name(settings.has_variables && !is_set_in_code)
     }
 
     pub(crate) fn name(self, has_variables: bool) -> &'static str {

@@ -20,6 +20,8 @@ type Caller = Sender<Result<(), JoinError>>;
 #[derive(Clone, Debug)]
 pub(crate) struct ProcessSettings {
     pub(crate) may_bootstrap: bool,
+    /// Whether the program has called `bootstrap(false)`, which no variable overrides.
+    pub(crate) forbids_bootstrap_in_code: bool,
     pub(crate) may_vote: bool,
     pub(crate) zone: Option<String>,
     /// Whether a node that is not well acts on that, instead of only reporting it.

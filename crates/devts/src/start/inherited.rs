@@ -81,6 +81,7 @@ impl Inherited {
             options.config = self.config;
         }
         options.bootstrap.get_or_insert(self.settings.may_bootstrap);
+        options.forbids_bootstrap_in_code |= self.settings.forbids_bootstrap_in_code;
         options.vote.get_or_insert(self.settings.may_vote);
         options.zone = options.zone.take().or(self.settings.zone);
         options.enforce_health.get_or_insert(self.settings.enforces_health);

@@ -43,6 +43,7 @@ pub(crate) struct Options {
     pub(crate) cluster: Option<String>,
     pub(crate) expect: Option<usize>,
     pub(crate) bootstrap: Option<bool>,
+    pub(crate) forbids_bootstrap_in_code: bool,
     pub(crate) start_alone: Option<bool>,
     pub(crate) vote: Option<bool>,
     pub(crate) zone: Option<String>,
@@ -91,6 +92,7 @@ impl Options {
             cluster: None,
             expect: None,
             bootstrap: None,
+            forbids_bootstrap_in_code: false,
             skip: Vec::new(),
             has_variables: false,
             skipped_wait: None,
@@ -143,6 +145,7 @@ impl Options {
         ProcessSettings {
             // A node that may be on the smaller side of a partition cannot know that no store exists.
             may_bootstrap: self.bootstrap.unwrap_or(true) && !self.may_start_alone(),
+            forbids_bootstrap_in_code: self.forbids_bootstrap_in_code,
             may_vote: self.vote.unwrap_or(true),
             zone: self.zone.clone(),
             enforces_health: self.enforce_health.unwrap_or(true),

@@ -15,6 +15,7 @@ impl<N: Node> Builder<N> {
     /// your own can read it with [`Cluster::may_bootstrap`](crate::Cluster::may_bootstrap).
     pub fn bootstrap(mut self, is_allowed: bool) -> Self {
         self.options.bootstrap = Some(is_allowed);
+        self.options.forbids_bootstrap_in_code = !is_allowed;
         self
     }
 

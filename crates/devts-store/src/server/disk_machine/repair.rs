@@ -13,6 +13,10 @@ use serde::{Deserialize, Serialize};
 
 const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::repair";
 
+const UNUSABLE_FILES: &str = "the files of the state machine are missing or outdated: they were deleted or put back \
+    from a copy, or `sync` did not make them durable. Requesting a snapshot from the other nodes. If none has the \
+    data, check the path of the files, or restore a backup";
+
 /// Requests a snapshot that contains the commands up to `index`.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.request-snapshot", codec = "cbor", reply = (), background)]
@@ -29,10 +33,10 @@ impl Worker {
         if !self.needs_repair(replica) {
             return;
         }
-        let text = "the files of the state machine are missing or outdated: they were deleted or put back from a \
-                    copy, or `sync` did not make them durable. Requesting a snapshot from the other nodes. If \
-                    none has the data, check the path of the files, or restore a backup";
-        warn_throttled(cx, LOG_TARGET, "repair", text);
+        // A restore has replaced the files of a trial on purpose.
+        if !self.files.is_trial() {
+            warn_throttled(cx, LOG_TARGET, "repair", UNUSABLE_FILES);
+        }
         if let Some(peer) = peer {
             let index = replica.map().machine.base().index;
             let node = cx.handle();

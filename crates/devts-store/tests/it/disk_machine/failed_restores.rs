@@ -7,7 +7,7 @@ use devts::{Error, Result};
 use devts_fixtures::disks::{directory, power_cycle};
 use devts_fixtures::store::hosts::with_hosts;
 use devts_fixtures::store::ledger::Ledger;
-use devts_fixtures::{SECOND, wait_while};
+use devts_fixtures::{SECOND, logs, wait_while};
 use devts_nodes::backup::Backups;
 use devts_store::{Store, StoreHandle};
 use futures_util::future::{select, try_join_all};
@@ -98,7 +98,9 @@ fn follower_gets_its_state_back_if_the_command_disappears_after_the_trial() {
         assert_all_have(&nodes, &entries).await?;
         let has_tried = || nodes.iter().any(|node| node.entries.with(|entries| entries.len() == 3));
         select(Box::pin(client.replace(&backup)), Box::pin(until(world, has_tried))).await;
-        assert_all_have(&nodes, &entries).await
+        assert_all_have(&nodes, &entries).await?;
+        assert_eq!(logs::lines("they were deleted"), [""; 0]);
+        Ok(())
     });
 }
 

@@ -5,7 +5,7 @@ use super::{Instance, leader};
 use devts::sim::{Fault, Machine};
 use devts_fixtures::SECOND;
 use devts_fixtures::disks::{directory, hang_once};
-use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::store::hosts::{kill_all, with_hosts};
 use devts_store::internal::{Health, ReplicaOverview, Role, StoreOverview, status_within};
 
 async fn overview(node: &Instance) -> StoreOverview {
@@ -38,6 +38,28 @@ fn store_is_healthy_then_degraded_then_unavailable_as_its_voters_fail() {
             assert_eq!((store.health, store.failures_tolerated), (health, 0));
             assert_eq!(replica_on(&store, host).state, "down");
         }
+        Ok(())
+    });
+}
+
+#[test]
+fn former_voters_do_not_claim_that_a_store_without_a_leader_works() {
+    with_hosts(3, async |world, hosts| {
+        let old = Instance::start_all(&hosts[..3]).await?;
+        old[0].fill(1).await?;
+        let _new = Instance::start_all(&hosts[3..]).await?;
+        for host in &hosts[..2] {
+            world.sleep(15 * SECOND).await;
+            world.apply(&Fault::kill(host.id()))?;
+        }
+        world.sleep(15 * SECOND).await;
+        kill_all(world, &hosts[2..])?;
+        // The first host knows of neither change of voters, and the second of only one.
+        let returned = Instance::start_all(&[0, 1, 2].map(|host| hosts[host].start())).await?;
+        world.sleep(30 * SECOND).await;
+        let store = overview(&returned[0]).await;
+        assert_eq!(store.health, Health::Unavailable);
+        assert!(store.problems[0].contains("no quorum"), "{store:#?}");
         Ok(())
     });
 }
