@@ -2,6 +2,7 @@
 
 use crate::failure::Failure;
 use crate::kinds;
+use crate::nodes::Nodes;
 use crate::output::Lines;
 use devts::__private::RequiredCredential;
 use devts::closures::{App, AppNode};
@@ -118,7 +119,17 @@ impl Access {
         &self,
         command: impl AsyncFnOnce(&Guest) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        self.join(devts::closures::app("guest").state(()), Scope::Cluster).await?.run(command).await
+        let guest = self.join(devts::closures::app("guest").state(()), Scope::Cluster).await?;
+        let checked = async |guest: &Guest| {
+            if let Some(via) = &self.via {
+                let known = Nodes::of(guest).await?.list; // with the nodes that are down
+                if !known.iter().any(|node| node.kind == *via) {
+                    return Err(no_such_kind("the cluster", known.iter().map(|node| &*node.kind)));
+                }
+            }
+            command(guest).await
+        };
+        guest.run(checked).await
     }
 
     /// Like [`Access::run_as_guest`], but joins with `app`, so that the guest can handle events.
@@ -174,9 +185,8 @@ impl Access {
         if hosts.iter().any(is_selected) {
             hosts.retain(is_selected);
         } else if scope == Scope::Instance {
-            return Err(no_such_kind(&format!("the instance at {}", sponsor.address), hosts));
-        } else if !members().any(|member| is_selected(&member)) {
-            return Err(no_such_kind("the cluster", members().collect()));
+            let kinds = hosts.iter().map(|member| &*member.kind);
+            return Err(no_such_kind(&format!("the instance at {}", sponsor.address), kinds));
         }
         hosts.sort_by(|a, b| a.kind.cmp(&b.kind));
         Ok(hosts.into_iter().map(KnownNode::from).collect())
@@ -242,8 +252,8 @@ impl Access {
     }
 }
 
-fn no_such_kind(place: &str, members: Vec<&Member>) -> Failure {
-    let kinds = BTreeSet::from_iter(members.iter().map(|member| &*member.kind));
+fn no_such_kind<'a>(place: &str, kinds: impl Iterator<Item = &'a str>) -> Failure {
+    let kinds = BTreeSet::from_iter(kinds.filter(|kind| *kind != devts::membership::GUEST));
     Failure::not_found(format!(
         "`--via` matches no node of {place}; its node kinds are: {}",
         kinds::list(kinds)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// A type with more names than this is listed only with their number.
+/// A type with more names than this is listed with only the first, the last and their number.
 const MAX_NAMES: usize = 4;
 
 /// Returns the key of an alphabetical order in which `2` precedes `10`.
@@ -24,9 +24,14 @@ pub(crate) fn abridge<'a>(kinds: impl IntoIterator<Item = &'a str>) -> String {
     for kind in kinds {
         by_type.entry(kind.split_once('#').map_or(kind, |(base, _)| base)).or_default().push(kind);
     }
-    let describe = |(base, kinds): (&str, Vec<&str>)| match kinds.len() {
-        ..=MAX_NAMES => list(kinds),
-        count => format!("{base} ({count} names)"),
+    let describe = |mut kinds: Vec<&str>| {
+        kinds.sort_by_key(|kind| order(kind));
+        match kinds[..] {
+            [first, .., last] if kinds.len() > MAX_NAMES => {
+                format!("{first}, ..#{} ({} names)", last.split_once('#').unwrap_or_default().1, kinds.len())
+            }
+            _ => kinds.join(", "),
+        }
     };
-    by_type.into_iter().map(describe).collect::<Vec<_>>().join(", ")
+    by_type.into_values().map(describe).collect::<Vec<_>>().join(", ")
 }

@@ -6,6 +6,7 @@ use crate::failure::Failure;
 use crate::instances::{Instance, Severity};
 use crate::nodes::Nodes;
 use crate::output::{BAD, GOOD, Lines, WARNING, json, line, note};
+use crate::store_tables::MAX_TABLES;
 use crate::table::{Cell, table};
 use anstyle::Style;
 use devts::remote::{KnownNode, NodeState};
@@ -85,16 +86,22 @@ async fn warn_of_fragile_stores(guest: &Guest) {
             stores.entry(&member.kind).or_default().push(status);
         }
     }
+    let mut warnings = Vec::new();
     for (kind, statuses) in stores {
         if statuses.iter().all(|status| status.voters == 0) {
-            note(format_args!("the store `{kind}` has not been created yet; the logs of its nodes say why"));
+            warnings
+                .push(format!("the store `{kind}` has not been created yet; the logs of its nodes say why"));
         }
         // The nodes can differ in what they see, for example if only one knows that its disk is full.
         let reports = statuses.into_iter().filter_map(|status| status.availability);
         let worst = reports.filter_map(|report| Some((report.failures_tolerated, report.problem?))).min();
         if let Some((_, problem)) = worst {
-            note(format_args!("the store `{kind}` is less available than intended: {problem}"));
+            warnings.push(format!("the store `{kind}` is less available than intended: {problem}"));
         }
+    }
+    match warnings.len() {
+        ..=MAX_TABLES => warnings.into_iter().for_each(note),
+        count => note(format_args!("{count} stores need attention: `devts store status` says why")),
     }
 }
 

@@ -40,10 +40,14 @@ impl StoreStatus {
         let worst = worst.ok_or_else(|| Failure::not_found("the cluster has no such `Store` node"))?;
         let printed = if self.access.json { json(&stores) } else { line(render(&stores, guest.wall())) };
         // A reader that has closed the pipe must not turn a failed health check into a success.
+        let subject = match stores.iter().filter(|store| store.health == worst.health).count() {
+            1 => format!("`{}`", worst.kind),
+            count => format!("each of {count} stores, such as `{}`,", worst.kind),
+        };
         match worst.health {
             Health::Healthy => printed,
-            Health::Degraded => Err(Failure::degraded(format!("`{}` needs attention", worst.kind))),
-            Health::Unavailable => Err(Failure::unavailable(format!("`{}` has no leader", worst.kind))),
+            Health::Degraded => Err(Failure::degraded(format!("{subject} needs attention"))),
+            Health::Unavailable => Err(Failure::unavailable(format!("{subject} has no leader"))),
         }
     }
 

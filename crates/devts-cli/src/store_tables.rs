@@ -7,10 +7,11 @@ use anstyle::Style;
 use devts::remote::Names;
 use devts_nodes::store::internal::{Health, ReplicaOverview, Role, StoreOverview};
 use std::collections::BTreeMap;
+use std::slice;
 use std::time::Duration;
 
 /// The tables of this many stores fit on a screen.
-const MAX_TABLES: usize = 4;
+pub(crate) const MAX_TABLES: usize = 4;
 
 pub(crate) fn render(stores: &[StoreOverview], now: Duration) -> String {
     if stores.len() > MAX_TABLES {
@@ -57,7 +58,7 @@ fn store_row(store: &StoreOverview) -> [Cell; 6] {
         (&store.kind).into(),
         Cell::styled(store.health, style_of(store.health)),
         or_dash(store.leader),
-        ready_of(&voters, store.voters.max(voters.len() as u64)),
+        ready_of(&voters, store.voters),
         ready_of(&others, others.len() as u64),
         or_dash(store.replicas.iter().filter_map(|replica| replica.behind).max()),
     ]
@@ -65,14 +66,26 @@ fn store_row(store: &StoreOverview) -> [Cell; 6] {
 
 /// Lists each problem once, because an instance that fails affects all its stores in the same way.
 fn shared_problems(stores: &[&StoreOverview]) -> impl Iterator<Item = String> {
-    let mut affected = BTreeMap::<&str, Vec<&StoreOverview>>::new();
-    for store in stores {
-        store.problems.iter().for_each(|problem| affected.entry(problem).or_default().push(store));
+    let mut affected = BTreeMap::<String, Vec<&StoreOverview>>::new();
+    for store in stores.iter().filter(|store| store.health != Health::Healthy) {
+        let reasons =
+            if store.problems.is_empty() { slice::from_ref(&store.summary) } else { &store.problems };
+        reasons.iter().for_each(|reason| affected.entry(without_node_ids(reason)).or_default().push(store));
     }
     affected.into_iter().map(|(problem, stores)| {
         let style = style_of(stores.iter().map(|store| store.health).max().unwrap_or(Health::Degraded));
         let kinds = kinds::abridge(stores.iter().map(|store| &*store.kind));
-        format!("{style}!{style:#} {}: {}", one_line(&kinds), one_line(problem))
+        format!("{style}!{style:#} {}: {}", one_line(&kinds), one_line(&problem))
+    })
+}
+
+/// Shortens `node 8dcf at ADDRESS` to the address, because each store of an instance has another node id.
+fn without_node_ids(text: &str) -> String {
+    let mut pieces = text.split("node ");
+    let start = pieces.next().unwrap_or_default().to_owned();
+    pieces.fold(start, |text, piece| match piece.split_once(" at ") {
+        Some((id, address)) if !id.contains(' ') => text + address,
+        _ => text + "node " + piece,
     })
 }
 
@@ -121,4 +134,19 @@ fn replica_row(replica: &ReplicaOverview, now: Duration) -> [Cell; 9] {
         or_dash(transfer),
         compared,
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::without_node_ids;
+
+    #[test]
+    fn only_a_node_with_an_address_loses_its_id() {
+        let text =
+            "this node waits at most 3 s. Restart node 8dcf at 10.0.0.1:2233 and node n2 at [::1]:2233";
+        assert_eq!(
+            without_node_ids(text),
+            "this node waits at most 3 s. Restart 10.0.0.1:2233 and [::1]:2233"
+        );
+    }
 }
