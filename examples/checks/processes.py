@@ -1,16 +1,24 @@
 """Runs the servers that the checks of the examples `etcd`, `shards` and `zookeeper` test, on loopback."""
+import contextlib
 import os
 import pathlib
+import random
 import signal
 import socket
 import subprocess
 import time
 from collections.abc import Callable
 
+# Below those of outgoing connections, which could otherwise take the port of a server while it restarts.
+PORTS = random.sample(range(10_000, 20_000), 10_000)
+
 
 def free_address() -> str:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return f"127.0.0.1:{listener.getsockname()[1]}"
+    """Never returns the same address twice."""
+    while True:
+        port = PORTS.pop()
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return f"127.0.0.1:{port}"
 
 
 def wait_until(what: str, holds: Callable[[], bool], seconds: int = 120) -> None:

@@ -35,7 +35,7 @@ def request(method: str, url: str, body: str | None = None) -> Response:
             if response.status != http.client.TEMPORARY_REDIRECT:
                 return Response(response.status, response.read().decode())
             url = response.headers["Location"]
-        except OSError as error:
+        except (OSError, http.client.HTTPException) as error:
             return Response(0, f"{url}: {error}")
         finally:
             connection.close()
@@ -98,11 +98,11 @@ class Cluster:
     def __init__(self, programs: pathlib.Path, directory: pathlib.Path, count: int) -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (OPEN_FILES, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
         self.programs = programs
-        seeds = [free_address() for _ in range(6)]
-        shared = {"DEVTS_SEEDS": ",".join(seeds), "DEVTS_EXPECT": "3", "SHARD_COUNT": str(count)}
+        addresses = [free_address() for _ in range(6)]
+        shared = {"DEVTS_SEEDS": ",".join(addresses[:3]), "DEVTS_EXPECT": "3", "SHARD_COUNT": str(count)}
         self.instances = [
-            Instance(programs / "devts-shards", directory / name, seed, shared)
-            for name, seed in zip(["a1", "a2", "a3", "b1", "b2", "b3"], seeds)
+            Instance(programs / "devts-shards", directory / name, address, shared)
+            for name, address in zip(["a1", "a2", "a3", "b1", "b2", "b3"], addresses)
         ]
         self.a, self.b = self.instances[:3], self.instances[3:]
 
@@ -131,6 +131,7 @@ class Cluster:
     def wait_until_healthy(self) -> None:
         for instance in self.running():
             instance.wait_until_ready()
+            instance.wait_for("/shards", 200)
         deadline = time.monotonic() + 120
         while self.devts("store status", check=time.monotonic() > deadline).returncode != 0:
             time.sleep(0.5)

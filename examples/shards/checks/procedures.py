@@ -11,9 +11,11 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 
 sys.dont_write_bytecode = True
 from cluster import TARGET, Cluster, Instance, Response, build, request
+from processes import wait_until
 
 COUNT = 16
 ALL, KEPT, MOVED = "0-15", "0-7", "8-15"
@@ -38,22 +40,22 @@ class Writer:
     def during(self, procedure: Callable[[Cluster], None]) -> list[Response]:
         """Returns the failures, after it has checked that no acknowledged write is lost."""
         print(f"-- {procedure.__name__.replace('_', ' ')}", flush=True)
-        failures: list[Response] = []
         is_done = threading.Event()
-        thread = threading.Thread(target=self.write_until, args=(is_done, failures))
         before, started = self.sent, time.monotonic()
-        thread.start()
-        try:
-            procedure(self.cluster)
-        finally:
-            is_done.set()
-            thread.join()
+        with ThreadPoolExecutor() as pool:
+            writing = pool.submit(self.write_until, is_done)
+            try:
+                procedure(self.cluster)
+            finally:
+                is_done.set()
+        failures = writing.result()
         print(f"{len(failures)} of {self.sent - before} writes failed in {time.monotonic() - started:.0f} s", flush=True)
         assert self.sent - before > len(failures)
         self.check()
         return failures
 
-    def write_until(self, is_done: threading.Event, failures: list[Response]) -> None:
+    def write_until(self, is_done: threading.Event) -> list[Response]:
+        failures = []
         while not is_done.wait(0.05):
             self.sent += 1
             key = f"key-{self.sent}"
@@ -62,6 +64,7 @@ class Writer:
                 self.acknowledged.append(key)
             else:
                 failures.append(response)
+        return failures
 
     def check(self) -> None:
         for key in self.acknowledged:
@@ -83,10 +86,12 @@ def grow(cluster: Cluster) -> None:
         instance.start(MOVED)
     cluster.wait_until_healthy()
     restart_each(cluster, cluster.a, KEPT)
-    lines = request("GET", f"{cluster.a[0].url}/shards").text.splitlines()
-    assert [set(line.split()[1:]) for line in lines] == [
-        {instance.url for instance in group} for group in [cluster.a, cluster.b] for _ in range(COUNT // 2)
-    ], lines
+    expected = [{instance.url for instance in group} for group in [cluster.a, cluster.b] for _ in range(COUNT // 2)]
+
+    def serving() -> list[set[str]]:
+        return [set(line.split()[1:]) for line in request("GET", f"{cluster.a[0].url}/shards").text.splitlines()]
+
+    wait_until("each group serves its half", lambda: serving() == expected)
 
 
 def go_back(cluster: Cluster) -> None:
@@ -131,12 +136,12 @@ def check_backups(cluster: Cluster, writer: Writer, directory: pathlib.Path) -> 
     cluster.devts("backup", one, *ONE_SHARD)
     assert cluster.devts("backup", everything, "--strict").stderr.count("contains raft-store/") == COUNT
     later = [f"later-{number}" for number in range(100)]
-    assert all(writer.call("PUT", key, "value").status == 204 for key in later)
 
     def remaining_after_restore(*arguments: object) -> int:
+        if "--replace" in arguments:
+            assert all(writer.call("PUT", key, "value").status == 204 for key in later)
         cluster.devts("restore", *arguments)
         cluster.wait_until_healthy()
-        cluster.a[0].wait_for("/shards", 200)
         writer.check()
         statuses = [writer.call("GET", key).status for key in later]
         assert set(statuses) <= {200, 404}, statuses
@@ -147,12 +152,12 @@ def check_backups(cluster: Cluster, writer: Writer, directory: pathlib.Path) -> 
     assert remaining_after_restore(everything, "--replace", *ONE_SHARD) == remaining
     assert remaining_after_restore(everything, "--replace") == 0
 
-    print("-- restore on new machines", flush=True)
+    print("-- restore on new machines, with the shards divided differently", flush=True)
     for instance in cluster.instances:
         instance.kill()
         shutil.rmtree(instance.data)
     for instance in cluster.instances:
-        instance.start(KEPT if instance in cluster.a else MOVED)
+        instance.start("12-15" if instance in cluster.a else "0-11")
     for instance in cluster.instances:
         instance.wait_for("/ready", 503)
     assert remaining_after_restore(everything) == 0

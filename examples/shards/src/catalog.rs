@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 #[derive(Clone, Serialize, Deserialize, Event)]
 #[event("shards.created")]
-pub(crate) struct Created(pub(crate) String);
+struct Created(String);
 
 #[derive(Default)]
 pub(crate) struct Catalog(BTreeSet<String>);
@@ -34,6 +34,15 @@ impl Node for Catalog {
     fn merge(&mut self, names: BTreeSet<String>) {
         self.0.extend(names);
     }
+}
+
+/// Records that a shard exists, unless that is known.
+pub(crate) async fn record(catalog: &NodeHandle<Catalog>, name: &str) -> Result {
+    let wanted = name.to_owned();
+    if !catalog.with(move |catalog, _| catalog.0.contains(&wanted)).await? {
+        catalog.emit(Created(name.into())).include_self().await?;
+    }
+    Ok(())
 }
 
 /// Returns the shards that exist. Fails unless they are among the `expected` ones.

@@ -34,10 +34,10 @@ async fn serve(process: &Process) -> Result {
     let listener = TcpListener::bind(&address).await;
     let listener = listener.map_err(|error| Error::msg(format!("cannot listen on {address}: {error}")))?;
     let url = own_url(listener.local_addr()?)?;
-    let shards = Shards::start(process, &placement, url.clone()).await?;
+    let shards = Shards::start(process, &placement, &url).await?;
     let probed = process.clone();
     let routes = Router::new()
-        .route("/keys/{key}", routing::get(get).put(put).delete(delete))
+        .route("/keys/{*key}", routing::get(get).put(put).delete(delete))
         .route("/create", routing::post(create))
         .route("/shards", routing::get(list))
         .route("/ready", routing::get(async move || probed.can_serve().map_err(unavailable)))
@@ -81,7 +81,7 @@ async fn on_shard(route: Route<'_>, uri: &Uri, handle: impl AsyncFnOnce(&Shard) 
         // After a 307, a client repeats the method and the body.
         Route::Remote(url) => Redirect::temporary(&format!("{url}{}", uri.path())).into_response(),
         Route::Unavailable(name) => unavailable(format!(
-            "no instance serves the shard {name}. Start those that have it, or on the first start POST /create"
+            "no instance serves the shard {name}. Start those that have it. Only a new cluster needs POST /create"
         )),
     }
 }
@@ -100,11 +100,11 @@ async fn create(State(shards): App) -> Response {
     match shards.create().await {
         Ok(0) => (StatusCode::CONFLICT, "the shards of this instance were created before\n").into_response(),
         Ok(count) => format!("created {count} shards\n").into_response(),
-        Err(error) => unavailable(format!("cannot create the shards, so repeat this request: {error}")),
+        Err(error) => unavailable(format!("the shards will be created once their instances work: {error}")),
     }
 }
 
-/// Unlike `devts store status`, this notices a shard that no instance lists.
+/// Unlike `devts store status`, this also notices a shard that no instance lists.
 async fn list(State(shards): App) -> (StatusCode, String) {
     let mut status = StatusCode::OK;
     let mut lines = String::new();

@@ -20,16 +20,14 @@ pub struct Placement {
 impl Placement {
     /// Reads `SHARD_COUNT` and `SHARDS`.
     pub fn from_env() -> Result<Placement> {
-        let count = variable("SHARD_COUNT")?.ok_or_else(|| Error::msg("SHARD_COUNT is not set"))?;
-        Placement::parse(&count, variable("SHARDS")?.as_deref())
+        let required = |name| variable(name)?.ok_or_else(|| Error::msg(format!("{name} is not set")));
+        Placement::parse(&required("SHARD_COUNT")?, &required("SHARDS")?)
     }
 
-    /// Without a list, the instance runs all shards.
-    fn parse(count: &str, list: Option<&str>) -> Result<Placement> {
+    fn parse(count: &str, list: &str) -> Result<Placement> {
         let Ok(count @ 1..=MAX_COUNT) = count.parse() else {
             return Err(Error::msg(format!("SHARD_COUNT is `{count}`, but must be from 1 to {MAX_COUNT}")));
         };
-        let Some(list) = list else { return Ok(Placement { count, local: (0..count).collect() }) };
         let mut local = BTreeSet::new();
         for item in list.split(',') {
             local.extend(parse_range(item).filter(|range| *range.end() < count).ok_or_else(|| {
@@ -55,18 +53,18 @@ mod tests {
     #[test]
     fn list_has_numbers_and_ranges() {
         let local = |list| Vec::from_iter(Placement::parse("6", list).unwrap().local);
-        assert_eq!(local(Some("5, 0-1,1 - 2")), [0, 1, 2, 5]);
-        assert_eq!(local(None), [0, 1, 2, 3, 4, 5]);
+        assert_eq!(local("5, 0-1,1 - 2"), [0, 1, 2, 5]);
+        assert_eq!(local("0-5"), [0, 1, 2, 3, 4, 5]);
     }
 
     #[test]
     fn mistakes_name_their_variable() {
         let error = |count, list| Placement::parse(count, list).unwrap_err().to_string();
         for list in ["6", "1-6", "3-1", "1,", "1 2", "-1", "0-99999999999"] {
-            assert!(error("6", Some(list)).contains("must list shards from 0 to 5"), "{list}");
+            assert!(error("6", list).contains("must list shards from 0 to 5"), "{list}");
         }
         for count in ["0", "65", "six"] {
-            assert!(error(count, None).starts_with("SHARD_COUNT is"), "{count}");
+            assert!(error(count, "0").starts_with("SHARD_COUNT is"), "{count}");
         }
     }
 }

@@ -22,6 +22,15 @@ impl Shard {
         Ok(Shard { store: store.into(), tables })
     }
 
+    /// Unlike `Member::ready`, this is false while the replica receives the data, has no quorum or is about
+    /// to stop. It stays true during an election, which calls wait for, and while the volumes are nearly full.
+    pub(crate) async fn serves(&self) -> bool {
+        let replica = self.store.local_status().await.ok().and_then(|status| status.replica);
+        let has_leader = self.store.leader().is_some();
+        replica.is_some_and(|replica| replica.can_serve && (replica.problem.is_none() || has_leader))
+            && !self.store.node().is_draining()
+    }
+
     /// Sets the value of a key, or deletes it.
     pub async fn set(&self, key: String, value: Option<String>) -> Result<(), StoreError> {
         self.store.apply(Command::Set(key, value)).await.map(drop)

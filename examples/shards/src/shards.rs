@@ -1,9 +1,9 @@
 //! `Shards`: starts the shards of this instance, and finds the instance that serves a key.
 
-use crate::catalog::{self, Catalog, Created};
+use crate::catalog::{self, Catalog};
 use crate::placement::Placement;
 use crate::shard::Shard;
-use devts::{Cluster, NodeHandle, Process, Result};
+use devts::{Cluster, Member, NodeHandle, Process, Result};
 use futures_util::future::try_join_all;
 use siphasher::sip::SipHasher13;
 use std::collections::BTreeMap;
@@ -28,12 +28,11 @@ pub struct Shards {
     names: Vec<String>,
     local: BTreeMap<String, Shard>,
     catalog: NodeHandle<Catalog>,
-    url: String,
 }
 
 impl Shards {
     /// Joins the cluster. The other instances redirect clients to `url`.
-    pub async fn start(process: &Process, placement: &Placement, url: String) -> Result<Shards> {
+    pub async fn start(process: &Process, placement: &Placement, url: &str) -> Result<Shards> {
         let count = placement.count;
         let names = Vec::from_iter((0..count).map(|number| format!("{number}-of-{count}")));
         let catalog = process.join(Catalog::default()).data(process.path("catalog")?).await?;
@@ -41,22 +40,21 @@ impl Shards {
         let mut local = BTreeMap::new();
         for name in placement.local.iter().map(|number| &names[*number]) {
             let shard = Shard::join(process, name).await?;
-            shard.store.node().spawn(publish_while_serving(shard.clone(), url.clone()));
+            catalog.spawn(publish(shard.clone(), name.clone(), url.into(), catalog.clone()));
             local.insert(name.clone(), shard);
         }
-        Ok(Shards { names, local, catalog, url })
+        Ok(Shards { names, local, catalog })
     }
 
     /// Creates those shards of this instance that have never existed, and returns their number.
     pub async fn create(&self) -> Result<usize> {
         let created = catalog::created(&self.catalog, &self.names).await?;
         let missing = self.local.iter().filter(|(name, _)| !created.contains(*name));
-        let creations = try_join_all(missing.map(async |(name, shard)| -> Result {
+        let creations = missing.map(async |(_, shard)| {
             shard.store.allow_bootstrap().await?;
-            shard.store.barrier().await?;
-            Ok(self.catalog.emit(Created(name.clone())).include_self().await?)
-        }));
-        let count = creations.await?.len();
+            shard.store.barrier().await
+        });
+        let count = try_join_all(creations).await?.len();
         self.catalog.sleep(2 * CHECK_INTERVAL).await; // until the replicas have published their URLs
         Ok(count)
     }
@@ -69,20 +67,24 @@ impl Shards {
     /// Prefers this instance, unless its replica cannot serve.
     pub fn route(&self, key: &str) -> Route<'_> {
         let name = self.name_for(key);
-        let mut urls = self.urls(name);
-        if let Some(shard) = self.local.get(name).filter(|_| urls.contains(&self.url)) {
+        let mut replicas = self.serving(name);
+        if let Some(shard) = self.local.get(name)
+            && replicas.iter().any(|(member, _)| member.id == shard.store.node().id())
+        {
             return Route::Local(shard);
         }
-        urls.retain(|url| *url != self.url); // of the previous process of this instance
-        match urls.len() {
+        // The previous process of this instance can still be in the view.
+        replicas.retain(|(member, _)| member.address != self.catalog.address());
+        match replicas.len() {
             0 => Route::Unavailable(name),
-            count => Route::Remote(urls.swap_remove((hash(key) >> 32) as usize % count)),
+            count => Route::Remote(replicas.swap_remove((hash(key) >> 32) as usize % count).1),
         }
     }
 
     /// Returns each shard with the URLs that serve it.
     pub fn list(&self) -> impl Iterator<Item = (&str, Vec<String>)> {
-        self.names.iter().map(|name| (name.as_str(), self.urls(name)))
+        let urls = |name| self.serving(name).into_iter().map(|(_, url)| url).collect();
+        self.names.iter().map(move |name| (name.as_str(), urls(name)))
     }
 
     /// Returns a node from which the whole cluster can be reached.
@@ -90,10 +92,10 @@ impl Shards {
         &self.catalog
     }
 
-    fn urls(&self, name: &str) -> Vec<String> {
+    fn serving(&self, name: &str) -> Vec<(Member, String)> {
         let view = self.catalog.view();
         let replicas = view.iter().filter(|member| member.ready && member.name() == Some(name));
-        replicas.filter_map(|member| member.info::<Option<String>>().ok()?).collect()
+        replicas.filter_map(|member| Some((member.clone(), member.info::<Option<String>>().ok()??))).collect()
     }
 }
 
@@ -102,16 +104,15 @@ fn hash(key: &str) -> u64 {
     SipHasher13::new().hash(key.as_bytes())
 }
 
-/// `Member::ready` is also true of a replica that is still receiving the data, or is about to stop.
-async fn publish_while_serving(shard: Shard, url: String) {
-    let node = shard.store.node();
+/// Publishes the URL of a replica for as long as it serves, and only once the catalog has its shard.
+async fn publish(shard: Shard, name: String, url: String, catalog: NodeHandle<Catalog>) {
     let mut published = None;
-    while let Ok(status) = shard.store.local_status().await {
-        let can_serve = status.replica.is_some_and(|replica| replica.can_serve) && !node.is_draining();
-        let info = can_serve.then_some(&url);
-        if info != published && node.set_info(&info).is_ok() {
+    loop {
+        let serves = shard.serves().await && catalog::record(&catalog, &name).await.is_ok();
+        let info = serves.then_some(&url);
+        if info != published && shard.store.node().set_info(&info).is_ok() {
             published = info;
         }
-        node.sleep(CHECK_INTERVAL).await;
+        catalog.sleep(CHECK_INTERVAL).await;
     }
 }

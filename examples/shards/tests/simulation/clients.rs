@@ -110,7 +110,7 @@ impl Clients {
 
 impl Instance {
     /// Runs a request on the instance's machine, so that a crash ends it.
-    async fn serve<T: Send + 'static, E: ToString>(
+    pub(crate) async fn serve<T: Send + 'static, E: ToString>(
         &self,
         request: impl Future<Output = Result<T, E>> + Send + 'static,
     ) -> Result<T, String> {

@@ -55,7 +55,7 @@ impl Fleet {
         let fleet = Fleet::new(world, count);
         GROUPS[0].clone().for_each(|host| fleet.list(host, (0..count).collect()));
         let shards = fleet.started(0).await;
-        while shards.create().await.is_err() {}
+        fleet.until(async || shards.create().await.map_err(|error| error.to_string())).await;
         fleet.until_healthy().await;
         fleet
     }
@@ -140,8 +140,7 @@ impl Fleet {
         self.until(async || started()).await
     }
 
-    /// Waits as an operator does: for `/ready` of each instance, and for the exit code 0 of `devts store
-    /// status`.
+    /// Waits as an operator does: for `/ready` of each instance, `/shards` and `devts store status`.
     pub(crate) async fn until_healthy(&self) {
         self.until(async || self.health().await).await;
     }
@@ -159,6 +158,9 @@ impl Fleet {
             }
         }
         let shards = asked.ok_or("no instance runs")?;
+        if let Some((name, _)) = shards.list().find(|(_, urls)| urls.is_empty()) {
+            return Err(format!("{name} is unavailable"));
+        }
         for (_, status) in status(shards.node()).await {
             let status = status.map_err(|error| error.to_string())?;
             let problems =
@@ -209,7 +211,7 @@ impl Instance {
 
     async fn run(&self, placement: Placement) -> devts::Result {
         let url = self.machine.id().0.to_string();
-        self.shards.set(Some(Arc::new(Shards::start(&self.process, &placement, url).await?)));
+        self.shards.set(Some(Arc::new(Shards::start(&self.process, &placement, &url).await?)));
         self.process.run_until(self.process.shutdown_signal()).await
     }
 }

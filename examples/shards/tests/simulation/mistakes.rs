@@ -4,6 +4,7 @@ use crate::clients::{Clients, KEYS};
 use crate::fleet::{Fleet, GROUPS, HOSTS, Numbers};
 use devts::sim::Fault;
 use devts_fixtures::SECOND;
+use devts_fixtures::disks::wipe;
 use devts_fixtures::with_world;
 
 #[test]
@@ -52,6 +53,35 @@ fn restart_of_all_instances_with_a_new_placement_stops_the_moved_shard() {
         GROUPS[0].clone().for_each(|host| fleet.list(host, [0, 1].into()));
         fleet.until_healthy().await;
         clients.check().await;
+    });
+}
+
+#[test]
+fn shard_that_comes_into_being_after_its_request_has_failed_is_not_created_again() {
+    with_world(5, async |world| {
+        let fleet = Fleet::new(world, 1);
+        (0..2).for_each(|host| fleet.list(host, [0].into()));
+        assert!(fleet.started(0).await.create().await.is_err());
+        fleet.list(2, [0].into());
+        fleet.until_healthy().await;
+        assert_eq!(fleet.started(2).await.create().await.unwrap(), 0);
+    });
+}
+
+#[test]
+fn lost_shard_starts_empty_only_after_every_catalog_is_removed() {
+    with_world(6, async |world| {
+        let fleet = Fleet::create(world, 2).await;
+        for (directories, created) in [(&["1-of-2/raft", "1-of-2/redb"][..], 0), (&["catalog"], 1)] {
+            for host in GROUPS[0].clone() {
+                let machine = fleet.instance(host).unwrap().machine;
+                fleet.crash(host, Fault::kill, SECOND);
+                directories.iter().for_each(|name| wipe(&machine.start(), &format!("data/{name}")));
+            }
+            world.sleep(20 * SECOND).await;
+            assert_eq!(fleet.started(0).await.create().await.unwrap(), created);
+        }
+        fleet.until_healthy().await;
     });
 }
 

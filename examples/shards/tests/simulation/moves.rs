@@ -1,6 +1,6 @@
 //! Moves random shards between two groups, and checks that every key stays linearizable.
 
-use crate::clients::Clients;
+use crate::clients::{Clients, KEYS};
 use crate::fleet::{Fleet, GROUPS, HOSTS, Numbers};
 use devts::sim::host::Rng;
 use devts::sim::{Fault, MachineId};
@@ -15,7 +15,8 @@ enum Day {
     Calm,
     /// The operator follows the manual, while instances crash, pause and are cut off.
     Stormy,
-    /// Beside such faults, the operator gives any shards to any instance, and waits for nothing.
+    /// Beside such faults, the operator gives any shards to any instance, waits for nothing, and asks
+    /// for the shards to be created again.
     Careless,
 }
 
@@ -63,12 +64,21 @@ impl Operator {
             self.fleet.list(self.rng.below(HOSTS as u64) as usize, listed);
             self.endure_faults().await;
             self.fleet.world.sleep(up_to(4000, &mut self.rng)).await;
+            self.request_creation().await;
         }
         let all = Numbers::from_iter(0..self.fleet.count);
         for host in (0..HOSTS).filter(|host| self.fleet.listed(*host) != all) {
             self.fleet.list(host, all.clone());
         }
         self.fleet.until_healthy().await;
+    }
+
+    /// The first group has always had the catalog, whereas the second may have founded a cluster of its own.
+    async fn request_creation(&mut self) {
+        let Some(instance) = self.fleet.instance(self.rng.below(3) as usize) else { return };
+        let Some(shards) = instance.shards.get() else { return };
+        let created = instance.serve(async move { shards.create().await }).await;
+        assert!(matches!(created, Ok(0) | Err(_)), "{created:?}");
     }
 
     /// Returns once up to three faults have come and gone.
@@ -107,7 +117,7 @@ fn run(seed: u64, day: Day) {
         clients.run_beside(rng, operator.work()).await;
         world.sleep(Duration::from_secs(1)).await; // for the last URLs
         clients.check().await;
-        assert!(clients.writes.get() > 0);
+        assert!(clients.writes.get() > KEYS, "{:#?}", clients.failures.get());
         if day == Day::Calm {
             assert_eq!((clients.failures.get(), fleet.errors.get()), (vec![], vec![]));
         }
