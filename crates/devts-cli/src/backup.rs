@@ -46,6 +46,13 @@ impl Backup {
     }
 
     async fn back_up(&self, guest: &Guest) -> Result<(), Failure> {
+        if let Some(via) = guest.via.as_ref().filter(|via| guest.hosts.iter().all(|host| host.kind != **via))
+        {
+            note(format!(
+                "the instance at {} runs no `{via}`, so another one is read",
+                guest.hosts[0].address
+            ));
+        }
         let atomic = AtomicFile::of(&self.file).map_err(|error| self.cannot_write(error))?;
         // The checksum is at the start of the file, so a pipe gets nothing until the backup is complete.
         let mut spool = if atomic.is_none() { files::spool() } else { None };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// A type with more names than this is listed with only the first, the last and their number.
+/// A type with more names than this is abridged.
 const MAX_NAMES: usize = 4;
 
 /// Returns the key of an alphabetical order in which `2` precedes `10`.
@@ -24,14 +24,37 @@ pub(crate) fn abridge<'a>(kinds: impl IntoIterator<Item = &'a str>) -> String {
     for kind in kinds {
         by_type.entry(kind.split_once('#').map_or(kind, |(base, _)| base)).or_default().push(kind);
     }
-    let describe = |mut kinds: Vec<&str>| {
-        kinds.sort_by_key(|kind| order(kind));
-        match kinds[..] {
-            [first, .., last] if kinds.len() > MAX_NAMES => {
-                format!("{first}, ..#{} ({} names)", last.split_once('#').unwrap_or_default().1, kinds.len())
-            }
-            _ => kinds.join(", "),
-        }
-    };
-    by_type.into_values().map(describe).collect::<Vec<_>>().join(", ")
+    by_type.into_values().map(abridge_names).collect::<Vec<_>>().join(", ")
+}
+
+/// Names the type only once if it has many names, and shortens a sequence of numbers to its ends.
+fn abridge_names(mut kinds: Vec<&str>) -> String {
+    if kinds.len() <= MAX_NAMES {
+        return list(kinds);
+    }
+    kinds.sort_by_key(|kind| order(kind));
+    let names = Vec::from_iter(kinds.iter().map(|kind| kind.split_once('#').unwrap_or_default().1));
+    let number =
+        |name: &str| name.split(|c: char| !c.is_ascii_digit()).next()?.parse::<u32>().ok().map(u64::from);
+    let follows = |pair: &[&str]| number(pair[0]).is_some_and(|first| number(pair[1]) == Some(first + 1));
+    match names.windows(2).all(follows) {
+        true => format!("{} to #{}", kinds[0], names[names.len() - 1]),
+        false => format!("{}, #{}", kinds[0], names[1..].join(", #")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::abridge;
+
+    #[test]
+    fn only_a_sequence_without_gaps_becomes_a_range() {
+        let of = |numbers: &[u32]| {
+            let kinds = Vec::from_iter(numbers.iter().map(|number| format!("db#{number}-of-12")));
+            abridge(kinds.iter().map(String::as_str).chain(["kv"]))
+        };
+        assert_eq!(of(&[10, 9]), "db#9-of-12, db#10-of-12, kv");
+        assert_eq!(of(&[10, 11, 7, 8, 9]), "db#7-of-12 to #11-of-12, kv");
+        assert_eq!(of(&[0, 1, 2, 3, 11]), "db#0-of-12, #1-of-12, #2-of-12, #3-of-12, #11-of-12, kv");
+    }
 }

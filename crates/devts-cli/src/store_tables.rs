@@ -84,7 +84,9 @@ fn without_node_ids(text: &str) -> String {
     let mut pieces = text.split("node ");
     let start = pieces.next().unwrap_or_default().to_owned();
     pieces.fold(start, |text, piece| match piece.split_once(" at ") {
-        Some((id, address)) if !id.contains(' ') => text + address,
+        Some((id, address)) if id.bytes().all(|byte| byte == b'n' || byte.is_ascii_hexdigit()) => {
+            text + address
+        }
         _ => text + "node " + piece,
     })
 }

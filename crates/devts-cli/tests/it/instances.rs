@@ -227,7 +227,7 @@ fn many_stores_get_one_line_each_and_any_instance_reaches_them() {
     assert!(status.starts_with("5 stores: 5 healthy. "), "{status}");
     let kinds = Vec::from_iter(status.lines().skip(2).filter_map(|line| line.split(' ').next()));
     assert_eq!(kinds, Vec::from_iter((8..13).map(|number| format!("raft-store/bank#{number}"))));
-    assert!(text(&["members", port]).contains("  quiet, raft-store/bank#8, ..#12 (5 names)  "));
+    assert!(text(&["members", port]).contains("  quiet, raft-store/bank#8 to #12  "));
 
     let via = |command: &[&str]| text(&[command, &["--via", "raft-store/bank#9"]].concat());
     assert!(via(&["store", "status", port]).starts_with("raft-store/bank#9 is healthy: "));
@@ -243,8 +243,7 @@ fn many_stores_get_one_line_each_and_any_instance_reaches_them() {
     without_stores.wait_for(1);
     assert_eq!(devts(&["store", "status", port, "--via", "raft-store/bank#9"]).status.code(), Some(8));
     let status = String::from_utf8(devts(&["store", "status", port]).stdout).unwrap();
-    let problem =
-        "! raft-store/bank#8, ..#12 (5 names): no running node has a usable replica, so writes fail";
+    let problem = "! raft-store/bank#8 to #12: no running node has a usable replica, so writes fail";
     assert_eq!(Vec::from_iter(status.lines().skip(7)), [problem], "{status}");
 }
 

@@ -1,6 +1,7 @@
 //! The names by which messages refer to settings.
 
 use super::cluster::Cluster;
+use crate::node_core::joining::ProcessSettings;
 
 /// A setting that a message asks its reader to change.
 ///
@@ -28,7 +29,10 @@ pub enum Setting {
 impl Setting {
     /// Returns the name for a message of this node.
     pub fn name_on(self, node: &Cluster) -> &'static str {
-        let settings = &node.core.joining.settings;
+        self.name_with(&node.core.joining.settings)
+    }
+
+    pub(crate) fn name_with(self, settings: &ProcessSettings) -> &'static str {
         let is_set_in_code = matches!(self, Setting::NoBootstrap) && settings.forbids_bootstrap_in_code;
         self.name(settings.has_variables && !is_set_in_code)
     }

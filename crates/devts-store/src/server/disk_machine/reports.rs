@@ -54,9 +54,11 @@ impl Worker {
         } else if self.is_disk_full() {
             Some("the disk of the store's state machine is full".into())
         } else {
-            replica
-                .is_some_and(|replica| self.needs_repair(replica))
-                .then(|| "the files of the store's state machine are missing or outdated".into())
+            let text = match self.files.is_trial() {
+                true => "a restore has replaced the files of the store's state machine, and has not finished",
+                false => "the files of the store's state machine are missing or outdated",
+            };
+            replica.is_some_and(|replica| self.needs_repair(replica)).then(|| text.into())
         }
     }
 

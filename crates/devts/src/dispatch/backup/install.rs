@@ -46,7 +46,7 @@ impl Dispatch {
              one, although {} suggests that this is no first start. Unless this kind of node is new, its data \
              is missing: check that the volume is mounted, or restore a backup",
             self.core.kind,
-            setting.name(settings.has_variables)
+            setting.name_with(settings)
         );
         self.core.log_line(Level::Warn, "devts::node", text);
     }
