@@ -45,6 +45,17 @@ pub(crate) async fn record(catalog: &NodeHandle<Catalog>, name: &str) -> Result 
     Ok(())
 }
 
+/// Before the first shard exists, only the counts that the instances publish can reveal a wrong one.
+pub(crate) fn check_count_of_peers(catalog: &NodeHandle<Catalog>, count: usize) -> Result {
+    for peer in catalog.view().iter().filter(|member| member.kind == Catalog::kind()) {
+        let other: usize = peer.info()?;
+        if other != count {
+            return Err(Error::msg(format!("SHARD_COUNT is {count} here, but {other} at {}", peer.address)));
+        }
+    }
+    Ok(())
+}
+
 /// Returns the shards that exist. Fails unless they are among the `expected` ones.
 pub(crate) async fn created(catalog: &NodeHandle<Catalog>, expected: &[String]) -> Result<BTreeSet<String>> {
     let names = catalog.with(|catalog, _| catalog.0.clone()).await?;

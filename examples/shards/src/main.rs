@@ -100,7 +100,7 @@ async fn create(State(shards): App) -> Response {
     match shards.create().await {
         Ok(0) => (StatusCode::CONFLICT, "the shards of this instance were created before\n").into_response(),
         Ok(count) => format!("created {count} shards\n").into_response(),
-        Err(error) => unavailable(format!("the shards will be created once their instances work: {error}")),
+        Err(error) => unavailable(error),
     }
 }
 

@@ -4,6 +4,10 @@ use devts::Process;
 use devts::toolkit::unblock_disk;
 use devts_redb::machine::{Command, Tables};
 use devts_store::{OnDisk, Store, StoreError, StoreHandle};
+use std::time::Duration;
+
+/// An election rarely takes longer than this.
+const ELECTION_TIME: Duration = Duration::from_secs(3);
 
 /// A replica of a shard.
 #[derive(Clone)]
@@ -23,12 +27,16 @@ impl Shard {
     }
 
     /// Unlike `Member::ready`, this is false while the replica receives the data, has no quorum or is about
-    /// to stop. It stays true during an election, which calls wait for, and while the volumes are nearly full.
+    /// to stop.
     pub(crate) async fn serves(&self) -> bool {
-        let replica = self.store.local_status().await.ok().and_then(|status| status.replica);
-        let has_leader = self.store.leader().is_some();
-        replica.is_some_and(|replica| replica.can_serve && (replica.problem.is_none() || has_leader))
-            && !self.store.node().is_draining()
+        let status = self.store.local_status().await.ok();
+        match status.and_then(|status| status.replica) {
+            Some(replica) if replica.can_serve && !self.store.node().is_draining() => {
+                // Some problems, such as a volume that is nearly full, leave the quorum intact.
+                replica.problem.is_none() || self.store.within(ELECTION_TIME).barrier().await.is_ok()
+            }
+            _ => false,
+        }
     }
 
     /// Sets the value of a key, or deletes it.

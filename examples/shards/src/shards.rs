@@ -3,7 +3,7 @@
 use crate::catalog::{self, Catalog};
 use crate::placement::Placement;
 use crate::shard::Shard;
-use devts::{Cluster, Member, NodeHandle, Process, Result};
+use devts::{Cluster, Error, Member, NodeHandle, Process, Result};
 use futures_util::future::try_join_all;
 use siphasher::sip::SipHasher13;
 use std::collections::BTreeMap;
@@ -11,6 +11,7 @@ use std::time::Duration;
 
 /// How often a replica checks whether it can serve.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const CREATION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Where a key is served.
 pub enum Route<'a> {
@@ -35,7 +36,7 @@ impl Shards {
     pub async fn start(process: &Process, placement: &Placement, url: &str) -> Result<Shards> {
         let count = placement.count;
         let names = Vec::from_iter((0..count).map(|number| format!("{number}-of-{count}")));
-        let catalog = process.join(Catalog::default()).data(process.path("catalog")?).await?;
+        let catalog = process.join(Catalog::default()).info(&count).data(process.path("catalog")?).await?;
         catalog::created(&catalog, &names).await?;
         let mut local = BTreeMap::new();
         for name in placement.local.iter().map(|number| &names[*number]) {
@@ -48,15 +49,18 @@ impl Shards {
 
     /// Creates those shards of this instance that have never existed, and returns their number.
     pub async fn create(&self) -> Result<usize> {
+        catalog::check_count_of_peers(&self.catalog, self.names.len())?;
         let created = catalog::created(&self.catalog, &self.names).await?;
         let missing = self.local.iter().filter(|(name, _)| !created.contains(*name));
-        let creations = missing.map(async |(_, shard)| {
+        let creations = try_join_all(missing.map(async |(name, shard)| -> Result {
             shard.store.allow_bootstrap().await?;
-            shard.store.barrier().await
-        });
-        let count = try_join_all(creations).await?.len();
-        self.catalog.sleep(2 * CHECK_INTERVAL).await; // until the replicas have published their URLs
-        Ok(count)
+            while self.serving(name).is_empty() {
+                self.catalog.sleep(CHECK_INTERVAL).await;
+            }
+            Ok(())
+        }));
+        let late = |_| Error::msg("the shards will be created once all instances of their group run");
+        Ok(self.catalog.with_timeout(CREATION_TIMEOUT, creations).await.map_err(late)??.len())
     }
 
     /// Returns the name of a key's shard.

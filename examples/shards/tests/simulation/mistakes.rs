@@ -100,6 +100,18 @@ fn changed_count_is_an_error_on_an_old_disk_and_on_an_empty_one() {
     }
 }
 
+#[test]
+fn groups_that_disagree_about_the_count_create_nothing() {
+    with_world(7, async |world| {
+        let fleet = Fleet::new(world, 2);
+        GROUPS[1].clone().for_each(|host| fleet.set_count(host, 3));
+        (0..HOSTS).for_each(|host| fleet.list(host, [host / 3].into()));
+        world.sleep(10 * SECOND).await;
+        let error = fleet.started(0).await.create().await.unwrap_err().to_string();
+        assert!(error.starts_with("SHARD_COUNT is 2 here, but 3 at "), "{error}");
+    });
+}
+
 /// A change of the hash would hide the stored keys.
 #[test]
 fn keys_stay_in_their_shards() {
