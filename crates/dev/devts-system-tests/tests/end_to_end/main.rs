@@ -12,7 +12,6 @@ mod bank;
 mod blobs;
 mod browser;
 mod chaos;
-mod chat;
 #[cfg(target_os = "linux")]
 mod deploy;
 #[cfg(target_os = "linux")]

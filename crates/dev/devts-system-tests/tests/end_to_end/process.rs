@@ -104,10 +104,6 @@ impl Process {
         self.0.send(line);
     }
 
-    pub(crate) fn close_stdin(&mut self) {
-        self.0.close_stdin();
-    }
-
     /// Kills the process with SIGKILL.
     pub(crate) fn kill(&mut self) {
         self.0.kill();
