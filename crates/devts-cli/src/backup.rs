@@ -49,7 +49,7 @@ impl Backup {
         if let Some(via) = guest.via.as_ref().filter(|via| guest.hosts.iter().all(|host| host.kind != **via))
         {
             note(format!(
-                "the instance at {} runs no `{via}`, so another one is read",
+                "the instance at {} runs no `{via}`, so the others are queried",
                 guest.hosts[0].address
             ));
         }

@@ -34,13 +34,17 @@ fn abridge_names(mut kinds: Vec<&str>) -> String {
     }
     kinds.sort_by_key(|kind| order(kind));
     let names = Vec::from_iter(kinds.iter().map(|kind| kind.split_once('#').unwrap_or_default().1));
-    let number =
-        |name: &str| name.split(|c: char| !c.is_ascii_digit()).next()?.parse::<u32>().ok().map(u64::from);
-    let follows = |pair: &[&str]| number(pair[0]).is_some_and(|first| number(pair[1]) == Some(first + 1));
-    match names.windows(2).all(follows) {
+    match names.windows(2).all(|pair| successor(pair[0]).is_some_and(|next| next == pair[1])) {
         true => format!("{} to #{}", kinds[0], names[names.len() - 1]),
         false => format!("{}, #{}", kinds[0], names[1..].join(", #")),
     }
+}
+
+/// Increments the number with which `name` starts.
+fn successor(name: &str) -> Option<String> {
+    let suffix = name.trim_start_matches(|c: char| c.is_ascii_digit());
+    let number: u64 = name.strip_suffix(suffix)?.parse().ok()?;
+    Some(format!("{}{suffix}", number.checked_add(1)?))
 }
 
 #[cfg(test)]
@@ -56,5 +60,11 @@ mod tests {
         assert_eq!(of(&[10, 9]), "db#9-of-12, db#10-of-12, kv");
         assert_eq!(of(&[10, 11, 7, 8, 9]), "db#7-of-12 to #11-of-12, kv");
         assert_eq!(of(&[0, 1, 2, 3, 11]), "db#0-of-12, #1-of-12, #2-of-12, #3-of-12, #11-of-12, kv");
+    }
+
+    #[test]
+    fn names_that_differ_in_more_than_their_number_are_all_listed() {
+        let kinds = ["db#1-eu", "db#2-us", "db#3-eu", "db#4-ap", "db#5-eu"];
+        assert_eq!(abridge(kinds), "db#1-eu, #2-us, #3-eu, #4-ap, #5-eu");
     }
 }
