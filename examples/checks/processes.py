@@ -9,8 +9,9 @@ import subprocess
 import time
 from collections.abc import Callable
 
-# Below those of outgoing connections, which could otherwise take the port of a server while it restarts.
-PORTS = random.sample(range(10_000, 20_000), 10_000)
+# Above those of `devts-harness`, and below those of outgoing connections. Either could otherwise take the port of a
+# server while it restarts.
+PORTS = random.sample(range(30_000, 32_700), 2_700)
 
 
 def free_address() -> str:

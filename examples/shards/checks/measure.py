@@ -29,6 +29,9 @@ BUSY_SECONDS = 5
 CONNECTIONS_PER_INSTANCE = 21
 WRK_SCRIPT = """request = function()
   return wrk.format("PUT", "/keys/" .. math.random(100000), nil, string.rep("v", 100))
+end
+response = function(status)
+  if status ~= 204 then print("unexpected status " .. status) end
 end"""
 
 
@@ -100,7 +103,7 @@ def writes_per_second(cluster: Cluster, script: pathlib.Path) -> float:
     command = ["wrk", "-t1", f"-c{CONNECTIONS_PER_INSTANCE}", f"-d{BUSY_SECONDS}s", "-s", str(script)]
     with ThreadPoolExecutor() as pool:
         reports = list(pool.map(lambda instance: subprocess.check_output([*command, instance.url], text=True), cluster.a))
-    assert not any("Non-2xx" in report for report in reports), reports
+    assert not any("unexpected status" in report or "Socket errors" in report for report in reports), reports
     return sum(float(rate) for report in reports for rate in re.findall(r"Requests/sec: +(\S+)", report))
 
 

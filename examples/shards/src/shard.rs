@@ -30,13 +30,14 @@ impl Shard {
     /// to stop.
     pub(crate) async fn serves(&self) -> bool {
         let status = self.store.local_status().await.ok();
-        match status.and_then(|status| status.replica) {
-            Some(replica) if replica.can_serve && !self.store.node().is_draining() => {
+        let works = match status.and_then(|status| status.replica) {
+            Some(replica) if replica.can_serve => {
                 // Some problems, such as a volume that is nearly full, leave the quorum intact.
                 replica.problem.is_none() || self.store.within(ELECTION_TIME).barrier().await.is_ok()
             }
             _ => false,
-        }
+        };
+        works && !self.store.node().is_draining()
     }
 
     /// Sets the value of a key, or deletes it.

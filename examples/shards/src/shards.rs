@@ -59,7 +59,7 @@ impl Shards {
             }
             Ok(())
         }));
-        let late = |_| Error::msg("the shards will be created once all instances of their group run");
+        let late = |_| Error::msg("not all instances of the group run: start them, and repeat the request");
         Ok(self.catalog.with_timeout(CREATION_TIMEOUT, creations).await.map_err(late)??.len())
     }
 
