@@ -152,8 +152,9 @@ pub(crate) fn devts(arguments: &[&str]) -> Output {
 /// Runs `devts`, asserts that it succeeds, and returns its stdout.
 pub(crate) fn text(arguments: &[&str]) -> String {
     let output = devts(arguments);
-    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap()
+    let printed = String::from_utf8(output.stdout).unwrap();
+    assert!(output.status.success(), "{arguments:?}: {}{printed}", String::from_utf8_lossy(&output.stderr));
+    printed
 }
 
 /// Runs `devts` with `--json` and parses its output.

@@ -218,6 +218,8 @@ fn many_stores_get_one_line_each_and_any_instance_reaches_them() {
         let bank = StoreHandle::from(first.add(process.join(store).name(number.to_string())));
         first.block_on(bank.apply(number)).unwrap();
     }
+    // A new store applies commands a moment before it reports that it is ready.
+    devts_harness::wait_until("all stores are ready", || process.ready().is_ok()).unwrap();
     let without_stores = Member::of(devts::join(first.address(), Quiet));
     without_stores.wait_for(7);
     without_stores.wait_until_ready();
