@@ -32,11 +32,8 @@ fn find(relative: &Path) -> Result<PathBuf> {
 
     let running =
         env::current_exe().map_err(|error| Error(format!("cannot locate this program: {error}")))?;
-    let mut directories = running.ancestors().skip(1);
-    let profile =
-        directories.find(|directory| !directory.ends_with("deps") && !directory.ends_with("examples"));
-    let program =
-        profile.expect("the path is absolute").join(relative).with_extension(env::consts::EXE_EXTENSION);
+    let profile = profile_directory(&running).expect("the path is absolute");
+    let program = profile.join(relative).with_extension(env::consts::EXE_EXTENSION);
     if !program.exists() {
         return Err(Error(format!("{} is not built: {ADVICE}", program.display())));
     }
@@ -47,6 +44,18 @@ fn find(relative: &Path) -> Result<PathBuf> {
         return Err(Error(format!("{} is older than {source}: {ADVICE}", program.display())));
     }
     Ok(program)
+}
+
+/// Returns the directory, such as `target/debug`, of the profile with which cargo has built `program`.
+fn profile_directory(program: &Path) -> Option<&Path> {
+    let directory = program.parent()?;
+    let levels = match directory.file_name()?.to_str() {
+        Some("out") => 4, // a test is in `build/PACKAGE/HASH/out`
+        // The older cargo of `.ci/platforms` puts tests into `deps`.
+        Some("deps" | "examples") => 1,
+        _ => 0,
+    };
+    directory.ancestors().nth(levels)
 }
 
 /// Returns a source file that was modified after `program` and before `limit`.
@@ -65,6 +74,14 @@ mod tests {
     use super::*;
     use crate::Directory;
     use std::time::Duration;
+
+    #[test]
+    fn tests_examples_and_binaries_find_their_profile() {
+        for program in ["build/shop/0a1b/out/it-0a1b", "deps/it-0a1b", "examples/tour", "rigs"] {
+            let profile = Path::new("/w/target/debug");
+            assert_eq!(profile_directory(&profile.join(program)), Some(profile), "{program}");
+        }
+    }
 
     #[test]
     fn missing_program_names_the_command_that_builds_it() {

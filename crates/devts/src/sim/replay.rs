@@ -63,12 +63,15 @@ impl TestLocation {
         target.into_iter().chain([env::temp_dir().join(&file)]).collect()
     }
 
-    /// Returns cargo's target directory, given an executable such as `target/debug/deps/test-0a1b2c` or
-    /// `target/debug/examples/name`.
-    fn target(&self) -> Option<PathBuf> {
-        let folder = self.exe.parent()?;
-        let known = ["deps", "examples"].iter().any(|name| folder.file_name().is_some_and(|f| f == *name));
-        known.then(|| folder.parent()?.parent().map(Path::to_path_buf)).flatten()
+    /// Returns cargo's target directory, given an executable such as `target/debug/examples/NAME` or
+    /// `target/debug/build/PACKAGE/HASH/out/NAME`.
+    fn target(&self) -> Option<&Path> {
+        let ancestor = |levels| self.exe.ancestors().nth(levels);
+        if self.example().is_some() {
+            return ancestor(3);
+        }
+        let is_test = ancestor(1)?.ends_with("out") && ancestor(4)?.ends_with("build");
+        ancestor(6).filter(|_| is_test)
     }
 }
 
@@ -96,7 +99,7 @@ mod tests {
 
     #[test]
     fn replay_command_names_the_failed_test() {
-        let test = place(Some("orders::none_is_lost"), "/w/target/debug/deps/orders-0a1b");
+        let test = place(Some("orders::none_is_lost"), "/w/target/debug/build/shop/0a1b/out/orders-0a1b");
         assert_eq!(test.line(7), "DEVTS_SEED=7 cargo test -p shop orders::none_is_lost");
         let example = place(None, "/w/target/debug/examples/lost_update");
         assert_eq!(example.line(7), "DEVTS_SEED=7 cargo run -p shop --example lost_update");
@@ -117,7 +120,7 @@ mod tests {
             line(example(), &["it's", ""]),
             r"DEVTS_SEED=7 cargo run -p shop --example soak -- 'it'\''s' ''"
         );
-        let test = || place(Some("orders"), "/w/target/debug/deps/orders-0a1b");
+        let test = || place(Some("orders"), "/w/target/debug/build/shop/0a1b/out/orders-0a1b");
         assert_eq!(line(test(), &["orders", "--exact"]), "DEVTS_SEED=7 cargo test -p shop orders");
         for ignored in ["--ignored", "--include-ignored"] {
             assert_eq!(
@@ -129,10 +132,13 @@ mod tests {
 
     #[test]
     fn timelines_are_written_to_the_target_directory() {
-        let test = place(Some("orders::none_is_lost"), "/w/target/debug/deps/orders-0a1b");
+        let test = place(Some("orders::none_is_lost"), "/w/target/debug/build/shop/0a1b/out/orders-0a1b");
         let files = test.timelines(7);
         assert_eq!(files[0].to_str(), Some("/w/target/devts-sim/orders__none_is_lost-7.svg"));
         assert!(files[1].starts_with(std::env::temp_dir()));
+        let example = place(None, "/w/target/debug/examples/soak").timelines(7);
+        assert_eq!(example[0].to_str(), Some("/w/target/devts-sim/soak-7.svg"));
+        assert_eq!(place(None, "/home/ada/w/a/b/out/program").timelines(7).len(), 1);
         assert_eq!(place(None, "/tmp/rustdoctest1/rust_out").timelines(7).len(), 1);
     }
 }
