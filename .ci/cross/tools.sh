@@ -1,12 +1,13 @@
 # Sourced by `.ci/platforms`: installs what builds and runs devts for other platforms into `target/platforms`.
 #
 # The standard libraries come from rustup. Where rustup cannot download, they come from conda-forge, together with a
-# compiler of their version, and those that conda-forge does not have are built from source.
+# compiler of their version, and those that conda-forge does not have are built from source. That compiler is older
+# than `rust-version`, so every build for another platform passes `--ignore-rust-version`.
 
 tools=$PWD/target/platforms
 fallback=$tools/rust
-fallback_version=1.94.0 # the newest for which conda-forge has all of these targets
-fallback_targets=(aarch64-apple-darwin aarch64-unknown-linux-gnu x86_64-pc-windows-msvc)
+fallback_version=1.96.0 # the newest on conda-forge
+fallback_targets=(aarch64-apple-darwin x86_64-pc-windows-msvc)
 
 export PATH=$fallback/bin:$PATH CARGO_TARGET_DIR=$tools/build
 export WINEPREFIX=$tools/wine WINEDEBUG=-all WINEDLLOVERRIDES='mscoree=;mshtml='

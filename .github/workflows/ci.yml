@@ -34,16 +34,6 @@ jobs:
       - run: rustup update --no-self-update stable
       - run: cargo run -p devts-failover -- --once
       - run: cargo test-quick
-  msrv:
-    runs-on: ubuntu-latest
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@v4
-      - name: check the workspace with the minimum supported Rust version
-        run: |
-          version=$(awk -F '"' '/^rust-version/ { print $2 }' Cargo.toml)
-          rustup toolchain install "$version" --profile minimal
-          cargo "+$version" check --locked --workspace --all-features --exclude devts-recipes --exclude devts-redb --exclude devts-shards --exclude devts-sqlite --exclude devts-system-tests # their dependencies need a newer one
   book:
     runs-on: ubuntu-latest
     timeout-minutes: 20

@@ -8,7 +8,7 @@ use std::io::Write;
 use std::process::Command;
 
 /// The compiler version that produced the expected output. Other versions word their errors differently.
-const MADE_WITH: &str = "rustc 1.95.";
+const MADE_WITH: &str = "rustc 1.100.";
 
 #[test]
 #[ignore = "slow"]

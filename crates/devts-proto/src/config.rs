@@ -179,7 +179,7 @@ impl Config {
             handshake: Duration::from_secs(5),
             redial: (Duration::from_millis(250), Duration::from_secs(60)),
             steady_after: Duration::from_secs(60),
-            forget_after: Duration::from_secs(24 * 3600),
+            forget_after: Duration::from_hours(24),
             history: 16 << 20,
             receive_window: 4 << 20,
             receive_budget: 256 << 20,

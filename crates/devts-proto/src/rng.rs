@@ -22,7 +22,7 @@ impl Rng {
 
     /// Fills `bytes` with random data in 8-byte words. A shorter remainder is left unchanged.
     pub fn fill(&mut self, bytes: &mut [u8]) {
-        bytes.chunks_exact_mut(8).for_each(|word| word.copy_from_slice(&self.next_u64().to_le_bytes()));
+        bytes.as_chunks_mut().0.fill_with(|| self.next_u64().to_le_bytes());
     }
 
     /// Returns a number in `0..bound`, which must not be empty. The bias is below `bound / 2^64`.

@@ -54,7 +54,7 @@ impl Default for Settings {
             jitter: Duration::from_millis(1),
             rate: None,
             lookup: Duration::ZERO,
-            limit: Duration::from_secs(30 * 24 * 3600),
+            limit: Duration::from_hours(30 * 24),
             spin: 1_000_000,
         }
     }

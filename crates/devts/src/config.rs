@@ -86,7 +86,7 @@ impl Config {
             join_timeout: Duration::from_secs(30),
             request_timeout: Duration::from_secs(5),
             donor_timeout: Duration::from_secs(10),
-            keep_unread: Duration::from_secs(30 * 24 * 3600),
+            keep_unread: Duration::from_hours(30 * 24),
             stop_timeout: STOP_TIMEOUT,
             minority_timeout: Duration::from_secs(10),
             connections: 1024,

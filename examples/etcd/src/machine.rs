@@ -121,7 +121,7 @@ impl DiskMachine for Engine {
     fn snapshot(&mut self) -> Result<Snapshot> {
         Ok(Snapshot::new(self.read()?.range_owned(..)?.map(|row| {
             let (name, value) = row?;
-            Ok([&postcard::to_allocvec(&name.value())?, value.value()].concat())
+            Ok([&postcard::to_vec(&name.value())?, value.value()].concat())
         })))
     }
 

@@ -83,7 +83,7 @@ impl DiskMachine for Notes {
     }
 
     fn snapshot(&mut self) -> Result<Snapshot> {
-        Ok(Snapshot::new(self.all()?.map(|note| Ok(postcard::to_allocvec(&note?)?))))
+        Ok(Snapshot::new(self.all()?.map(|note| Ok(postcard::to_vec(&note?)?))))
     }
 
     // Healthy replicas have the same records, so the store can compare them.

@@ -150,7 +150,7 @@ impl DiskMachine for Tables {
         // The first version has no record, so that the first release can install these snapshots.
         let version = self.version()?;
         let header = (version > Version::First).then(|| Ok(vec![VERSION_RECORD, version as u8]));
-        let changes = self.changes_after(0)?.map(|change| Ok(postcard::to_allocvec(&change?)?));
+        let changes = self.changes_after(0)?.map(|change| Ok(postcard::to_vec(&change?)?));
         Ok(Snapshot::new(header.into_iter().chain(changes)))
     }
 
@@ -159,7 +159,7 @@ impl DiskMachine for Tables {
         let snapshot = self.snapshot()?.map(|record| Ok([&[0], &record?[..]].concat()));
         let keys = self.0.begin_read()?.open_table(KEYS)?.range_owned(..)?.map(|entry| {
             let (key, index) = entry?;
-            Ok(postcard::to_allocvec(&(1u8, key.value(), index.value()))?)
+            Ok(postcard::to_vec(&(1u8, key.value(), index.value()))?)
         });
         Ok(Some((COMPARED_ENCODING, Snapshot::new(snapshot.chain(keys)))))
     }

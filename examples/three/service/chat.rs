@@ -20,6 +20,6 @@ pub(super) struct Line {
 /// A new visitor sees all that is retained, which is the last few hundred lines of the day.
 pub(super) async fn start(process: &Process) -> Result<Streams> {
     let retention =
-        Retention { age: Duration::from_secs(24 * 3600), stream_bytes: 64 << 10, ..Retention::default() };
+        Retention { age: Duration::from_hours(24), stream_bytes: 64 << 10, ..Retention::default() };
     Streams::start_with(process, retention).await
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 const KEYS: u64 = 250;
 const VALUE_SIZE: usize = 200;
-const TTL: Duration = Duration::from_secs(30 * 60);
+const TTL: Duration = Duration::from_mins(30);
 
 /// Reads `count` values from the local replica.
 pub(crate) async fn read(here: impl Runtime, there: impl Runtime, count: u64) -> Result {

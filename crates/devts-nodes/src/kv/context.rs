@@ -22,7 +22,7 @@ const MAX_WRITERS: usize = 8;
 pub struct CausalContext(Versions);
 
 /// A key with one writer and a TTL needs two versions, which therefore do not allocate.
-type Versions = SmallVec<[Version; 2]>;
+type Versions = SmallVec<Version, 2>;
 
 impl CausalContext {
     /// Returns whether the write with this version has been seen.

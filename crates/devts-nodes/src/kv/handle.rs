@@ -141,7 +141,7 @@ impl KvHandle {
     /// kv.put("flags/dark-mode", "on").await?;
     ///
     /// // Expires after 30 minutes, and is readable on every node when the call returns.
-    /// kv.put("banner", "Sale").ttl(Duration::from_secs(30 * 60)).everywhere().await?;
+    /// kv.put("banner", "Sale").ttl(Duration::from_mins(30)).everywhere().await?;
     /// # Ok(()) }
     /// ```
     ///

@@ -53,7 +53,7 @@ impl KvHandle {
         self.read(key, |map, key, cluster| {
             let (entry, remaining) = map.entry_with_ttl(key, cluster)?;
             // An entry outlives its deadline until a node emits the tombstone.
-            Some((entry.value.clone()?, remaining)).filter(|_| remaining != Some(Duration::ZERO))
+            (remaining != Some(Duration::ZERO)).then_some((entry.value.clone()?, remaining))
         })
         .await
     }
@@ -72,7 +72,7 @@ impl KvHandle {
     /// use std::time::Duration;
     ///
     /// // The token expires after half an hour without a request.
-    /// let user = kv.get_and_renew("token/7", Duration::from_secs(30 * 60)).await?;
+    /// let user = kv.get_and_renew("token/7", Duration::from_mins(30)).await?;
     /// # Ok(()) }
     /// ```
     ///
@@ -104,7 +104,7 @@ impl KvHandle {
     ///
     /// ```no_run
     /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
-    /// let is_alive = kv.renew("token/7", std::time::Duration::from_secs(30 * 60)).await?;
+    /// let is_alive = kv.renew("token/7", std::time::Duration::from_mins(30)).await?;
     /// # Ok(()) }
     /// ```
     ///

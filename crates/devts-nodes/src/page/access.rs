@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The shortest time between two log lines with the generated token. Any visitor can cause one.
-const LOG_INTERVAL: Duration = Duration::from_secs(10 * 60);
+const LOG_INTERVAL: Duration = Duration::from_mins(10);
 
 pub(super) struct Access {
     token: Token,

@@ -12,7 +12,7 @@ pub(super) const KEY_BYTES: usize = 256;
 /// The maximum size of an encoded job.
 pub(super) const JOB_BYTES: usize = 256 << 10;
 /// The longest delay of a push. It refuses a Unix timestamp that is mistaken for a delay.
-pub(super) const DELAY: Duration = Duration::from_secs(365 * 24 * 3600);
+pub(super) const DELAY: Duration = Duration::from_hours(365 * 24);
 /// Longer error messages are truncated.
 pub(super) const ERROR_BYTES: usize = 300;
 /// The default capacity of a queue, in jobs.
@@ -30,7 +30,7 @@ pub(super) const SHARED_BYTES: u64 = 128 << 20;
 /// What a queue can hold however full the others are.
 pub(super) const RESERVED_BYTES: u64 = 4 << 20;
 /// How long dead letters are kept by default.
-pub(super) const DEAD_RETENTION: Duration = Duration::from_secs(180 * 24 * 3600);
+pub(super) const DEAD_RETENTION: Duration = Duration::from_hours(180 * 24);
 /// The maximum number of queues that hold jobs.
 pub(super) const QUEUES: u64 = 256;
 /// The maximum concurrency of a worker. The outcomes of that many jobs must fit into one command.

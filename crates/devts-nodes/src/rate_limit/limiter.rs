@@ -17,7 +17,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
-const MAX_PERIOD: Duration = Duration::from_secs(366 * 24 * 3600);
+const MAX_PERIOD: Duration = Duration::from_hours(366 * 24);
 
 /// The outcome of [`RateLimiter::check`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -20,7 +20,7 @@ use std::time::Duration;
 use tower_sessions_core::session::Id;
 
 /// How long a failed replica is assumed to be serving requests on the other side of a partition.
-const PARTITION_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+const PARTITION_TIMEOUT: Duration = Duration::from_mins(10);
 /// How many keys one turn of a scan looks at.
 const KEYS_PER_TURN: usize = 1000;
 

@@ -15,9 +15,9 @@ use tower_sessions_core::session::Id;
 
 const SECRET_PREFIX: &str = "sessions/secret/";
 /// No longer than the tombstone of a logout is kept, so that a logged-out id is never accepted as a new one.
-const SECRET_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
+const SECRET_TTL: Duration = Duration::from_hours(7 * 24);
 /// How long a secret signs new ids.
-const ROTATION: Duration = Duration::from_secs(24 * 3600);
+const ROTATION: Duration = Duration::from_hours(24);
 /// How many of the 16 bytes of a signed id are random. The rest is the signature.
 const RANDOM_BYTES: usize = 11;
 

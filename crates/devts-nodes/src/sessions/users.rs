@@ -26,9 +26,9 @@ use std::time::Duration;
 const FIELD_PREFIX: &str = "sessions/field/";
 /// How much longer than the longest TTL of any session an ending is kept. An instance that is cut off renews
 /// its sessions in the meantime.
-const ENDING_MARGIN: Duration = Duration::from_secs(30 * 24 * 3600);
+const ENDING_MARGIN: Duration = Duration::from_hours(30 * 24);
 /// How long an ending is still listed after it has stopped applying. Replicas expire it at different times.
-const ENDING_GRACE: Duration = Duration::from_secs(24 * 3600);
+const ENDING_GRACE: Duration = Duration::from_hours(24);
 /// How many endings of one user are kept, which bounds the list in each session.
 const ENDINGS_PER_USER: usize = 32;
 /// How many sessions are read or revoked at once.

@@ -16,7 +16,7 @@ pub(super) const MIN_REMEMBERED: usize = 64;
 
 /// How long a node that failed before this node joined is assumed to have been a member. The real duration is
 /// unknown and may be days.
-const ASSUMED_MEMBERSHIP: Duration = Duration::from_secs(24 * 3600);
+const ASSUMED_MEMBERSHIP: Duration = Duration::from_hours(24);
 
 /// How long a failed guest is remembered. This only needs to cover a brief disconnection.
 const GUEST_RETENTION: Duration = Duration::from_secs(60);

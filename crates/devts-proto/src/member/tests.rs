@@ -82,7 +82,7 @@ fn short_lived_members_are_forgotten_before_members_that_failed_before_the_join(
         let worker = claim(node, 2000, 0, 0);
         members.merge(&worker, at(node));
         members.fail(worker.life.node, at(node + 1));
-        members.forget(at(node + 2), Duration::from_secs(24 * 3600));
+        members.forget(at(node + 2), Duration::from_hours(24));
     }
     assert!(members.get(cut_off.life.node).is_some());
     assert_eq!(members.known().count(), MIN_REMEMBERED);

@@ -429,9 +429,5 @@ fn put_position(checksum: Checksum, out: &mut Vec<u8>, tag: Tag, origin: Life, p
 
 /// Truncates `text` to at most `max` bytes at a character boundary.
 fn truncate(text: &str, max: usize) -> &str {
-    let mut end = text.len().min(max);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    &text[..end]
+    &text[..text.floor_char_boundary(max)]
 }

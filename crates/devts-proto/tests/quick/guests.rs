@@ -120,8 +120,8 @@ fn a_guest_is_a_leaf_of_every_broadcast_tree() {
         world.run(SECOND);
         assert!((0..24).all(|host| world.events(guest, host).len() == round), "round {round}");
     }
-    for host in 0..24 {
-        assert!(world.hosts[host].engine.feeds().all(|feed| feed.by != id(100)), "{host}");
+    for (index, host) in world.hosts[..24].iter().enumerate() {
+        assert!(host.engine.feeds().all(|feed| feed.by != id(100)), "{index}");
     }
 }
 

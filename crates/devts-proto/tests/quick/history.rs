@@ -338,7 +338,7 @@ fn buffers_of_local_events_are_reused() {
             history.retire(life(1), last);
             memory.expect("the batch is shared, not copied")
         };
-        let written = Some(pass(&mut buffer)).filter(|_| writes); // simulates a link that is still writing it
+        let written = writes.then_some(pass(&mut buffer)); // simulates a link that is still writing it
         assert_eq!(buffer.capacity(), 0, "no buffer was available for reuse yet");
         pass(&mut buffer);
         pass(&mut buffer);

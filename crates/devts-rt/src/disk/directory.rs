@@ -194,23 +194,9 @@ mod tests {
     use super::directory;
     use std::io::ErrorKind;
 
-    /// Release 0.1.0 calls `File::try_lock`. Rust 1.88 does not have it, so there the call resolves to the
-    /// trait, which makes the same system call.
+    /// Release 0.1.0 calls `File::try_lock`.
     #[test]
-    #[allow(
-        unstable_name_collisions,
-        clippy::incompatible_msrv,
-        reason = "the trait is the fallback for Rust 1.88"
-    )]
     fn lock_and_that_of_the_standard_library_exclude_each_other() {
-        #[allow(dead_code, reason = "used by Rust 1.88 only")]
-        trait TryLock: std::os::fd::AsFd {
-            fn try_lock(&self) -> rustix::io::Result<()> {
-                rustix::fs::flock(self, rustix::fs::FlockOperation::NonBlockingLockExclusive)
-            }
-        }
-        impl TryLock for std::fs::File {}
-
         let path = std::env::temp_dir().join(format!("devts-rt-lock-{}", std::process::id()));
         let disk = directory(&path).unwrap();
         let held = disk.lock("lock").unwrap();

@@ -120,9 +120,8 @@ pub(super) fn sync_directory(handle: &fs::File) -> io::Result<()> {
     })
 }
 
-/// This takes the same lock as `File::try_lock`, which Rust 1.88 does not have.
 pub(super) fn try_lock(file: &fs::File) -> io::Result<()> {
-    Ok(fs4::FileExt::try_lock(file)?)
+    Ok(file.try_lock()?)
 }
 
 pub(super) fn space(directory: &Path) -> io::Result<Space> {

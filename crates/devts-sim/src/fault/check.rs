@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Fault, MachineId, Nodes};
 
 /// The maximum duration in a fault or plan: one year. This keeps a plan from overflowing virtual time.
-pub(crate) const MAX_DURATION: Duration = Duration::from_secs(366 * 24 * 60 * 60);
+pub(crate) const MAX_DURATION: Duration = Duration::from_hours(366 * 24);
 /// The maximum clock drift, in parts per thousand.
 pub(crate) const MAX_PER_MILLE: i32 = 500;
 

@@ -95,8 +95,8 @@ impl Half {
     /// Delivers all segments that are due by `now`.
     pub(super) fn arrive(&mut self, now: Nanos) -> Arrival {
         let mut arrival = Arrival::default();
-        while self.in_flight.front().is_some_and(|(at, _)| *at <= now) {
-            match self.in_flight.pop_front().expect("the queue is not empty").1 {
+        while let Some((_, segment)) = self.in_flight.pop_front_if(|(at, _)| *at <= now) {
+            match segment {
                 Segment::Bytes(bytes) => {
                     self.unread += bytes.len();
                     self.arrived.push_back(bytes);

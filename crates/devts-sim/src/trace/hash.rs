@@ -41,12 +41,12 @@ pub fn hash_bytes(bytes: &[u8]) -> u64 {
     // Two independent lanes, which the processor computes in parallel.
     let mut even = MULTIPLIER_1;
     let mut odd = MULTIPLIER_2;
-    let mut pairs = bytes.chunks_exact(16);
-    for pair in &mut pairs {
+    let (pairs, remainder) = bytes.as_chunks::<16>();
+    for pair in pairs {
         even = step(even, word(&pair[..8]));
         odd = step(odd, word(&pair[8..]));
     }
-    for rest in pairs.remainder().chunks(8) {
+    for rest in remainder.chunks(8) {
         even = step(even, word(rest));
     }
     finish(step(step(even, odd), bytes.len() as u64))

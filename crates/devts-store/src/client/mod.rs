@@ -34,7 +34,7 @@ use std::time::Duration;
 /// The default timeout of a call.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 /// Longer timeouts are cut to this, so that no deadline overflows.
-const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
+const MAX_TIMEOUT: Duration = Duration::from_hours(365 * 24);
 /// The delay before a refused call is retried.
 pub(crate) const RETRY: Duration = Duration::from_millis(50);
 

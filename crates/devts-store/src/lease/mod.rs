@@ -28,7 +28,7 @@ const LOG_TARGET: &str = "devts_nodes::store::lease";
 
 /// The default lease duration.
 const DURATION: Duration = Duration::from_secs(10);
-const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
+const MAX_DURATION: Duration = Duration::from_hours(365 * 24);
 /// The delay before a failed write is retried.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(200);
 

@@ -145,8 +145,7 @@ impl Runs {
     /// Ends the current attempt. Its outcome is final unless a retry is left.
     pub(crate) fn end_attempt(&mut self, outcome: RunOutcome, cause: &str) {
         let Some(run) = self.current.take() else { return };
-        let end = (0..=CAUSE).rfind(|end| cause.is_char_boundary(*end)).unwrap_or(0);
-        let cause = cause[..end].to_owned();
+        let cause = cause[..cause.floor_char_boundary(CAUSE)].to_owned();
         if outcome != RunOutcome::Completed && run.attempt <= run.retries {
             self.current = Some(CurrentRun { awaits_retry: Some((outcome, cause)), ..run });
             return;

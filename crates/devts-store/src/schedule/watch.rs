@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// When a run of a rare schedule is overdue, until enough runs have completed to show what is usual.
-const MAX_GUESS: Duration = Duration::from_secs(6 * 3600);
+const MAX_GUESS: Duration = Duration::from_hours(6);
 
 /// Returns how long the run that is due at `due` can plausibly take. Without a history, that is until it
 /// holds up the next run.

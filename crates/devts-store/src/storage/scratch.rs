@@ -155,7 +155,7 @@ impl ScratchWriter {
         self.len += bytes.len() as u64;
         if self.len >= LARGE && self.pending.len() >= BLOCK {
             let file = self.file.get_or_insert_with(|| self.scratch.create());
-            self.pending.chunks_exact(BLOCK).for_each(|block| file.append(block));
+            self.pending.as_chunks::<BLOCK>().0.iter().for_each(|block| file.append(block));
             self.pending.drain(..self.pending.len() / BLOCK * BLOCK);
             self.pending.shrink_to(2 * BLOCK);
         }

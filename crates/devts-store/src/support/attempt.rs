@@ -25,7 +25,7 @@ pub(crate) const DEFAULT_GRACE: Duration = Duration::from_secs(20);
 /// How long a stopping node waits, beyond the grace period, for outcomes to be committed.
 pub const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The settings of a job are clamped to this value, so that arithmetic on them cannot overflow.
-pub const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
+pub const MAX_DURATION: Duration = Duration::from_hours(365 * 24);
 
 /// How long an attempt may take.
 #[derive(Clone, Copy, Debug)]

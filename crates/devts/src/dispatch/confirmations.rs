@@ -70,8 +70,8 @@ impl Dispatch {
         let mut by_origin = std::mem::take(&mut self.held_queries.by_origin);
         by_origin.retain(|origin, queries| {
             let position = self.event_set.last(*origin);
-            while queries.front().is_some_and(|(oldest, _)| must_flush || oldest.last <= position)
-                && let Some((query, replier)) = queries.pop_front()
+            while let Some((query, replier)) =
+                queries.pop_front_if(|(oldest, _)| must_flush || oldest.last <= position)
             {
                 let report = (query.last <= position).then(|| self.applied_report(*origin, query));
                 replier.confirm(&report);

@@ -355,7 +355,7 @@ impl Mailbox {
         let peer = (*via)?;
         let len = events.len();
         let add = |held: usize| held.checked_add(len).filter(|sum| *sum <= bound);
-        self.held.fetch_update(Relaxed, Relaxed, add).ok()?;
+        self.held.try_update(Relaxed, Relaxed, add).ok()?;
         *via = None;
         Some((peer, len))
     }

@@ -27,7 +27,7 @@ const PROTOCOL: &[u8] = b"devts/1";
 
 /// How long before its certificate expires a node starts to warn. For short-lived certificates, this is
 /// capped at a quarter of the validity period.
-const WARN_BEFORE: Duration = Duration::from_secs(7 * 86_400);
+const WARN_BEFORE: Duration = Duration::from_hours(7 * 24);
 
 /// The TLS settings of a node.
 #[derive(Debug)]

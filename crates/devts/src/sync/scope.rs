@@ -68,11 +68,10 @@ impl Scope {
     /// Returns whether there is no span to enter.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        #[cfg(feature = "tracing")]
-        if self.span.is_some() {
-            return false;
+        cfg_select! {
+            feature = "tracing" => self.span.is_none(),
+            _ => true,
         }
-        true
     }
 
     /// Runs `work` in the span. Without a span it runs [`untraced`], because the current span, if any,

@@ -66,11 +66,11 @@ impl DiskMachine for Cache {
     fn snapshot(&mut self) -> Result<Snapshot> {
         let transaction = self.database.begin_read()?;
         let clock = transaction.open_table(CLOCK)?.get_owned(())?;
-        let clock = clock.map(|clock| Ok(postcard::to_allocvec(&Record::Clock(clock.value()))?));
+        let clock = clock.map(|clock| Ok(postcard::to_vec(&Record::Clock(clock.value()))?));
         let entries = transaction.open_table(ENTRIES)?.range_owned(..)?.map(|row| {
             let (key, entry) = row?;
             let (deadline, value) = entry.value();
-            Ok(postcard::to_allocvec(&Record::Entry { key: key.value(), value, deadline })?)
+            Ok(postcard::to_vec(&Record::Entry { key: key.value(), value, deadline })?)
         });
         Ok(Snapshot::new(clock.into_iter().chain(entries)))
     }

@@ -45,7 +45,7 @@ fn advance_clock(transaction: &WriteTransaction, is_tick: bool, at: &At) -> Resu
     let stored = table.get(())?.map(|clock| postcard::from_bytes(clock.value())).transpose()?;
     let mut clock: Clock = stored.unwrap_or_default();
     clock.advance(at, is_tick, transaction.open_table(DEADLINES)?.first()?.is_some());
-    table.insert((), &postcard::to_allocvec(&clock)?[..])?;
+    table.insert((), &postcard::to_vec(&clock)?[..])?;
     Ok(clock)
 }
 

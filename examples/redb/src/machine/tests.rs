@@ -130,7 +130,7 @@ fn large_install_is_fsynced_while_it_is_written() -> Result {
     let changes = (1..=1600).map(move |index| {
         sender.send(disk.counts().syncs)?;
         let change = Change { index, key: index.to_string(), value: Some("x".repeat(VALUE_BYTES)) };
-        Ok(postcard::to_allocvec(&change)?)
+        Ok(postcard::to_vec(&change)?)
     });
     tables.install(Snapshot::new(changes), b"installed")?;
     // The first half may stay in the cache of redb.

@@ -380,9 +380,8 @@ fn only_types_that_may_be_misread_are_checked_value_by_value() {
 #[test]
 fn unordered_collections_are_accepted_in_cbor() {
     for size in [2, 10, 100] {
-        let map: HashMap<u32, (Option<u8>, Vec<u8>)> = (0..size)
-            .map(|key| (key, (Some(7).filter(|_| key % 2 == 0), vec![1; key as usize % 3])))
-            .collect();
+        let map: HashMap<u32, (Option<u8>, Vec<u8>)> =
+            (0..size).map(|key| (key, ((key % 2 == 0).then_some(7), vec![1; key as usize % 3]))).collect();
         assert_eq!(in_cbor(map), Ok(()), "{size}");
         let set: HashSet<Option<u32>> = (0..size).map(Some).chain([None]).collect();
         assert_eq!(in_cbor(set), Ok(()), "{size}");

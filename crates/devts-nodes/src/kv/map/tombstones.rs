@@ -27,7 +27,7 @@ pub(crate) const KEPT: usize = 100_000;
 const MAX: usize = 1_000_000;
 /// The shortest retention of a revocation. A replica that is cut off keeps renewing its value, so the TTL
 /// alone is not enough.
-const MIN_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
+const MIN_RETENTION: Duration = Duration::from_hours(7 * 24);
 
 /// Why a key has no value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

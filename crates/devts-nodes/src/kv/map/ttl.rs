@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How far the clock of a writer that has exited may have been behind, without its entries expiring early.
-const ASSUMED_CLOCK_SKEW: Duration = Duration::from_secs(24 * 3600);
+const ASSUMED_CLOCK_SKEW: Duration = Duration::from_hours(24);
 
 impl KvMap {
     /// Returns the deadline of a key, if this version is its current one.

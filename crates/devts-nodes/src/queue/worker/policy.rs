@@ -11,7 +11,7 @@ use std::time::Duration;
 const HOUR: Duration = Duration::from_secs(3600);
 /// Without `max_attempts`, a job is retried until its delays add up to this. That outlasts an outage, and a
 /// bug that is deployed before a holiday.
-const RETRY_PERIOD: Duration = Duration::from_secs(21 * 24 * 3600);
+const RETRY_PERIOD: Duration = Duration::from_hours(21 * 24);
 /// Without `max_attempts`, a job gets this many attempts however long its delays are.
 const MIN_ATTEMPTS: u32 = 20;
 /// Applies after [`MIN_ATTEMPTS`] where its delay is the longer one. With a backoff of milliseconds, a job
@@ -110,8 +110,7 @@ pub(super) fn undecodable(job: &ClaimedJob, error: &str) -> Outcome {
 }
 
 fn truncate(mut error: String) -> String {
-    let end = (0..=ERROR_BYTES).rfind(|end| error.is_char_boundary(*end)).unwrap_or_default();
-    error.truncate(end);
+    error.truncate(error.floor_char_boundary(ERROR_BYTES));
     error
 }
 
@@ -121,7 +120,7 @@ mod tests {
     use crate::queue::report::JobId;
     use std::collections::BTreeSet;
 
-    const DAY: Duration = Duration::from_secs(24 * 3600);
+    const DAY: Duration = Duration::from_hours(24);
 
     fn job(id: u64, earlier: u32) -> ClaimedJob {
         ClaimedJob {

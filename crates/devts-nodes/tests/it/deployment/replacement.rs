@@ -41,7 +41,7 @@ impl Shop<'_> {
 
     async fn push_jobs(&self) {
         let world = &self.fleet.world;
-        for job in 0.. {
+        for job in 0..u64::MAX {
             world.sleep(SECOND / 4).await;
             let mut serving = self.instances.get();
             serving.retain(|instance| instance.machine.is_up() && instance.process.can_serve().is_ok());

@@ -111,8 +111,8 @@ impl SendWindow {
 
     /// Removes the batches that are fully acknowledged at position `live`.
     fn trim(&mut self, live: u64) {
-        while self.batches.front().is_some_and(|(last, _)| *last <= live) {
-            self.acked = self.batches.pop_front().expect("the front batch was checked above").1;
+        while let Some((_, acked)) = self.batches.pop_front_if(|(last, _)| *last <= live) {
+            self.acked = acked;
         }
     }
 }

@@ -91,7 +91,7 @@ impl Join {
         dialled: bool,
     ) -> bool {
         let same_cluster = !cluster_name::is_of_other_cluster(env, hello);
-        if dial_back::on_dial_back_response(env, id, Some(hello.life.node).filter(|_| same_cluster)) {
+        if dial_back::on_dial_back_response(env, id, same_cluster.then_some(hello.life.node)) {
             return true;
         }
         if !same_cluster {

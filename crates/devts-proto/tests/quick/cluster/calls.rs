@@ -29,8 +29,8 @@ fn requests_are_answered_or_time_out() {
 #[test]
 fn cyclic_requests_fail_with_deadlock_error() {
     let mut world = cluster(3);
-    for host in 0..3 {
-        world.hosts[host].holds_requests = true;
+    for host in &mut world.hosts {
+        host.holds_requests = true;
     }
     // Create a cycle: each host has a handler that waits for a reply from the next host.
     for host in 0..3u64 {
@@ -58,8 +58,8 @@ fn request_handled_by_driver_does_not_deadlock() {
 #[test]
 fn acyclic_request_chain_is_not_a_deadlock() {
     let mut world = cluster(3);
-    for host in 0..3 {
-        world.hosts[host].holds_requests = true;
+    for host in &mut world.hosts {
+        host.holds_requests = true;
     }
     world.request_in(0, id(2), 1, 5 * SECOND, true);
     world.run(Duration::from_millis(10));

@@ -364,8 +364,7 @@ impl Callers {
             self.window.on_reply(load); // or a machine that is too slow for any reply would never be measured
             self.end(call, Err(StoreError::Unknown));
         }
-        while let Some(&(_, flight)) = self.timed.front().filter(|(id, _)| !self.sent.contains(*id)) {
-            self.timed.pop_front();
+        while let Some((_, flight)) = self.timed.pop_front_if(|(id, _)| !self.sent.contains(*id)) {
             self.byte_limit.on_end(flight, now);
         }
         self.release_replies(|call| call.request.waiting(now).is_late());

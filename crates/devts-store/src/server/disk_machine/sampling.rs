@@ -21,7 +21,7 @@ const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::sampling";
 /// The period is this many times as long as a scan, up to [`LONG_PERIOD`].
 const PERIOD_PER_SCAN: u32 = 20;
 /// The longest period, unless a scan takes more than half of it.
-const LONG_PERIOD: Duration = Duration::from_secs(32 * 60);
+const LONG_PERIOD: Duration = Duration::from_mins(32);
 /// How long one step of a scan may take.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a stopping node waits for the last step.

@@ -81,7 +81,7 @@ impl Site<'_> {
     }
 
     async fn write(&self, mut rng: Rng) {
-        for number in 0.. {
+        for number in 0..u64::MAX {
             let entry = Bytes::from(format!("entry {number}"));
             if let Some(instance) = self.instance(rng.below(HOSTS as u64) as usize)
                 && self.within(5, instance.add(entry.clone())).await == Some(Ok(()))

@@ -100,7 +100,7 @@ mod tests {
             (7200, "at 3990 (39 more, the last one 53 min ago)"),
         ];
         assert_eq!(lines, expected.map(|(second, line)| (second, line.to_owned())));
-        assert!(problems.add(Duration::from_secs(3 * 3600), kind("a"), ""), "the kind should have expired");
+        assert!(problems.add(Duration::from_hours(3), kind("a"), ""), "the kind should have expired");
     }
 
     #[test]

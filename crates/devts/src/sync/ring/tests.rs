@@ -265,6 +265,7 @@ fn dropping_a_waker_may_unsubscribe() {
     struct Task {
         _reader: RingReader<u8>,
     }
+    #[allow(clippy::manual_noop_waker, reason = "dropping this waker has an effect")]
     impl Wake for Task {
         fn wake(self: Arc<Self>) {}
     }

@@ -37,7 +37,7 @@ pub(super) const REDIS_URL: &str = "FLEET_REDIS_URL";
 /// The variable with the number of sessions that must fit, if the default capacity is too small.
 pub(super) const SESSION_CAPACITY: &str = "FLEET_SESSION_CAPACITY";
 
-pub(super) const TTL: Duration = Duration::from_secs(30 * 60);
+pub(super) const TTL: Duration = Duration::from_mins(30);
 /// The requests per user and period. No benchmark reaches it.
 const LIMIT: u32 = 1_000_000;
 const PERIOD: Duration = Duration::from_secs(60);

@@ -51,7 +51,7 @@ pub(crate) async fn keep_writing<T>(
     kind: &str,
     write: impl AsyncFn(String) -> Result<T>,
 ) {
-    for number in 0_u64.. {
+    for number in 0..u64::MAX {
         let id = format!("{kind}/{}/{number}", name());
         match write(id.clone()).await {
             Ok(_) => say(format_args!("wrote {id}")),

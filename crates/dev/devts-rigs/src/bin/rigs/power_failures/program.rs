@@ -58,7 +58,7 @@ impl Program {
 
     async fn keep_writing(&self, kind: Kind, first: u64) {
         let padding = Bytes::from(vec![b'.'; PADDING]);
-        for number in first.. {
+        for number in first..u64::MAX {
             match self.write(kind, Add(number, padding.clone())).await {
                 Ok(()) => say(format_args!("wrote {} {number}.", kind.name())),
                 Err(error) => log::info!("cannot write to {}: {error}", kind.name()),

@@ -170,7 +170,7 @@ impl Program {
     fn keep_writing_notes(&self) {
         let notes = self.notes.clone();
         self.batches.spawn(async move {
-            for number in 0_u64.. {
+            for number in 0..u64::MAX {
                 match notes.apply(format!("{}/{number}", std::process::id())).await {
                     Ok(note) => say(format_args!("wrote {note}")),
                     Err(error) => log::warn!("cannot write a note: {error}"),

@@ -66,7 +66,7 @@ impl Service {
 
     /// Repeats a step forever. A step may fail, because the machine can be too busy to meet its timeout.
     async fn repeat(&self, step: impl AsyncFn(u64) -> Result) {
-        for number in 0.. {
+        for number in 0..u64::MAX {
             if let Err(error) = step(number).await {
                 log::warn!("a step of the workload has failed: {error:?}");
             }
@@ -93,7 +93,7 @@ impl Service {
     /// Publishes consecutive numbers, and shows the last one as the metadata of a presence entry.
     async fn publish_and_track(&self) {
         let entry = self.services.presence(ROOM).track(&self.name, &0_u64).await.expect("the hub is running");
-        for number in 1_u64.. {
+        for number in 1..u64::MAX {
             self.services.publish(TOPIC, (self.name.clone(), number)).await.expect("the hub is running");
             entry.update(&number).await.expect("the hub is running");
             self.services.kv().node().sleep(INTERVAL).await;
