@@ -22,7 +22,7 @@ BINARIES = {"devts", "devts-failover"}
 
 
 def build(*arguments: str) -> list[dict[str, Any]]:
-    command = ["cargo", "build", *arguments, "--quiet", "--ignore-rust-version", "--message-format=json-render-diagnostics"]
+    command = ["cargo", "build", *arguments, "--quiet", "--message-format=json-render-diagnostics"]
     output = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout
     return [json.loads(line) for line in output.splitlines()]
 

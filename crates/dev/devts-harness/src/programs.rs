@@ -51,8 +51,7 @@ fn profile_directory(program: &Path) -> Option<&Path> {
     let directory = program.parent()?;
     let levels = match directory.file_name()?.to_str() {
         Some("out") => 4, // a test is in `build/PACKAGE/HASH/out`
-        // The older cargo of `.ci/platforms` puts tests into `deps`.
-        Some("deps" | "examples") => 1,
+        Some("examples") => 1,
         _ => 0,
     };
     directory.ancestors().nth(levels)
@@ -77,7 +76,7 @@ mod tests {
 
     #[test]
     fn tests_examples_and_binaries_find_their_profile() {
-        for program in ["build/shop/0a1b/out/it-0a1b", "deps/it-0a1b", "examples/tour", "rigs"] {
+        for program in ["build/shop/0a1b/out/it-0a1b", "examples/tour", "rigs"] {
             let profile = Path::new("/w/target/debug");
             assert_eq!(profile_directory(&profile.join(program)), Some(profile), "{program}");
         }
