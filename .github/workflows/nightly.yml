@@ -13,9 +13,10 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [raft, store, bystanders, nodes, soak, services, deployments, leadership, etcd, zookeeper, packages]
+        part: [raft, store, bystanders, nodes, soak, services, deployments, leadership, shards, etcd, zookeeper, packages]
     steps:
       - uses: actions/checkout@v4
+      - run: rustup update --no-self-update stable
       - uses: mamba-org/setup-micromamba@v2
         if: matrix.part == 'etcd'
       - run: .ci/release --times 10 ${{ matrix.part }}
@@ -24,6 +25,7 @@ jobs:
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4
+      - run: rustup update --no-self-update stable
       - uses: mamba-org/setup-micromamba@v2
       - run: .ci/platforms
   soak:
@@ -35,6 +37,7 @@ jobs:
         arguments: ["10000", "20 large"]
     steps:
       - uses: actions/checkout@v4
+      - run: rustup update --no-self-update stable
       - name: ten thousand seeds of 5 to 20 nodes, and twenty of 64 nodes
         run: cargo run --release -p devts-rigs -- soak ${{ matrix.arguments }}
   busy:
@@ -51,6 +54,7 @@ jobs:
           - --exclude=devts{,-nodes,-proto,-store}
     steps:
       - uses: actions/checkout@v4
+      - run: rustup update --no-self-update stable
       - name: the tests on a busy machine, and on one core
         run: .ci/busy 5 ${{ matrix.tests }}
   killed:
@@ -58,6 +62,7 @@ jobs:
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
+      - run: rustup update --no-self-update stable
       - name: nine processes, killed at random moments for five minutes
         run: cargo run --release -p devts-rigs -- killed 5m
   upgrade:
@@ -67,6 +72,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0
+      - run: rustup update --no-self-update stable
       - name: processes of the last release and of this version in one cluster
         run: .ci/upgrade 5m
   model:
@@ -74,6 +80,7 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
+      - run: rustup update --no-self-update stable
       - name: the rules of membership in every order, three and four nodes
         run: cargo test --release -p devts-proto --test model -- --ignored --nocapture
   fuzz:
@@ -98,6 +105,7 @@ jobs:
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
+      - run: rustup update --no-self-update stable
       - run: cargo install --locked cargo-deny
       - name: licences and sources
         run: cargo deny check licenses bans sources
@@ -110,6 +118,7 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
+      - run: rustup update --no-self-update stable
       - name: the manifests against the schema of Kubernetes
         run: pipx run kubernetes-validate --strict examples/deploy/kubernetes.yaml
       - name: three containers become ready
@@ -126,4 +135,5 @@ jobs:
         shard: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]
     steps:
       - uses: actions/checkout@v4
+      - run: rustup update --no-self-update stable
       - run: python3 .ci/mutate.py --shard ${{ matrix.shard }} ${{ strategy.job-total }}

@@ -1,6 +1,6 @@
 # Builds `service.rs`. Run in the repository root: docker build -f examples/deploy/Dockerfile -t store:1 .
 # For your own project, replace the two paths in `RUN`.
-FROM rust:1-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/source/target \

@@ -71,8 +71,7 @@ fn compare(write: bool) -> Result {
     let mut kept: Kept = std::fs::read_to_string(KEPT)?.parse()?;
     let rustc = rustc()?;
     if !kept.is_from(&rustc) {
-        let problem =
-            format!("the reference was not counted with {rustc}: {KEPT} says how to count it again");
+        let problem = format!("the counts are not those of {rustc}: {KEPT} says how to update them");
         if write {
             return Err(Error::msg(format!("cannot update the baseline, because {problem}")));
         }
