@@ -10,20 +10,21 @@ use devts_shards::shard::Shard;
 use devts_shards::shards::Route;
 use futures_channel::oneshot;
 use futures_util::future::join_all;
+use std::sync::Arc;
 
 const CLIENTS: u64 = 3;
 pub(crate) const KEYS: u64 = 12;
 const MAX_REDIRECTS: usize = 3;
 
 pub(crate) struct Clients {
-    fleet: Fleet,
+    fleet: Arc<Fleet>,
     history: History,
     pub(crate) writes: Shared<u64>,
     pub(crate) failures: Shared<Vec<String>>,
 }
 
 impl Clients {
-    pub(crate) fn new(fleet: &Fleet) -> Clients {
+    pub(crate) fn new(fleet: &Arc<Fleet>) -> Clients {
         let history = History::new();
         Clients { fleet: fleet.clone(), history, writes: Shared::default(), failures: Shared::default() }
     }

@@ -40,7 +40,6 @@ pub(crate) struct Instance {
     has_exited: Shared<bool>,
 }
 
-#[derive(Clone)]
 pub(crate) struct Fleet {
     pub(crate) world: World,
     pub(crate) count: usize,
@@ -51,7 +50,7 @@ pub(crate) struct Fleet {
 
 impl Fleet {
     /// Starts the first group with all shards, and creates them.
-    pub(crate) async fn create(world: &World, count: usize) -> Fleet {
+    pub(crate) async fn create(world: &World, count: usize) -> Arc<Fleet> {
         let fleet = Fleet::new(world, count);
         GROUPS[0].clone().for_each(|host| fleet.list(host, (0..count).collect()));
         let shards = fleet.started(0).await;
@@ -60,18 +59,21 @@ impl Fleet {
         fleet
     }
 
-    pub(crate) fn new(world: &World, count: usize) -> Fleet {
+    pub(crate) fn new(world: &World, count: usize) -> Arc<Fleet> {
         let host = |number| {
             let machine = world.machine(&format!("n{number}"));
             Host { machine, count, listed: Numbers::new(), instance: None, down_until: Duration::ZERO }
         };
         let hosts = Shared::new((0..HOSTS).map(host).collect());
-        let fleet = Fleet { world: world.clone(), count, hosts, errors: Shared::default() };
-        let supervised = fleet.clone();
+        let fleet = Arc::new(Fleet { world: world.clone(), count, hosts, errors: Shared::default() });
+        // A task that held the world would keep all its disks in memory after the run.
+        let supervised = Arc::downgrade(&fleet);
         world.spawn(async move {
-            loop {
-                (0..HOSTS).for_each(|host| supervised.supervise(host));
-                supervised.world.sleep(SECOND / 10).await;
+            while let Some(fleet) = supervised.upgrade() {
+                (0..HOSTS).for_each(|host| fleet.supervise(host));
+                let pause = fleet.world.sleep(SECOND / 10);
+                drop(fleet);
+                pause.await;
             }
         });
         fleet

@@ -7,6 +7,7 @@ use devts::sim::{Fault, MachineId};
 use devts_fixtures::with_world;
 use devts_fixtures::{MILLISECOND, from_seeds};
 use futures_util::future::join_all;
+use std::sync::Arc;
 use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -21,7 +22,7 @@ enum Day {
 }
 
 struct Operator {
-    fleet: Fleet,
+    fleet: Arc<Fleet>,
     day: Day,
     rng: Rng,
 }
