@@ -16,6 +16,7 @@ mod table;
 #[path = "../../src"]
 #[expect(dead_code, reason = "the comparison runs no queries")]
 mod example {
+    pub(crate) mod checkpoints;
     pub(crate) mod contents;
     pub(crate) mod damage;
     pub(crate) mod files;
@@ -36,8 +37,8 @@ mod example {
 use cluster::Cluster;
 use devts::Result;
 use example::{
-    contents, damage, files, functions, import, pages, prepared, request, rules, schema, session, sql,
-    statement, values,
+    checkpoints, contents, damage, files, functions, import, pages, prepared, request, rules, schema,
+    session, sql, statement, values,
 };
 use replica::{Load, Outcome};
 use std::path::Path;
