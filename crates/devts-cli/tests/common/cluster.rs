@@ -32,7 +32,10 @@ impl Member {
 
 impl<N: Node> Member<N> {
     pub(crate) fn run(id: u64, seed: Option<SocketAddr>, node: N) -> Member<N> {
-        Member::of(devts::join(seed, node).node_id(NodeId::new(id).unwrap()))
+        // The peers of a killed member keep dialling its port. If the kernel gave that port to a member of
+        // another test, the two clusters would merge.
+        let address = SocketAddr::from(([127, 0, 0, 1], devts_harness::free_port().unwrap()));
+        Member::of(devts::join(seed, node).bind(address).node_id(NodeId::new(id).unwrap()))
     }
 
     pub(crate) fn of(builder: Builder<N>) -> Member<N> {
