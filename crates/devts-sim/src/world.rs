@@ -118,6 +118,12 @@ struct Owner {
 
 impl Drop for Owner {
     fn drop(&mut self) {
+        self.drop_tasks();
+    }
+}
+
+impl Owner {
+    fn drop_tasks(&self) {
         self.shared.with(|state| state.machines.iter_mut().for_each(|machine| machine.up = false));
         // Dropping a task can spawn or wake others.
         loop {
@@ -192,8 +198,18 @@ impl World {
     }
 
     /// Spawns a task that does not belong to any machine, so that faults do not affect it.
+    ///
+    /// The world owns its tasks, so a task that holds a `World` keeps all of them in memory until it
+    /// completes. In a world that you have created, give an endless task a [`Machine`] to sleep on, or a
+    /// [`Tracer`]. `devts::sim::seeds` frees its worlds regardless.
     pub fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) {
         drop(spawn(&self.shared, None, Box::pin(future)));
+    }
+
+    /// Stops all machines and drops all tasks, including those that hold this world in a reference cycle.
+    #[doc(hidden)]
+    pub fn drop_tasks(&self) {
+        self.owner.drop_tasks();
     }
 
     /// Returns a random number derived from the world's seed.

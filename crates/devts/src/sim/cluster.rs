@@ -437,7 +437,8 @@ impl<N: Node> SimCluster<N> {
         lock(&self.0.slots).iter_mut().for_each(|slot| slot.jumps.clear());
     }
 
-    /// Kills all nodes and drops the user's closures, which may hold this cluster in a reference cycle.
+    /// Kills all nodes and drops the user's closures and tasks, which may hold this cluster in a reference
+    /// cycle.
     ///
     /// The invariants are dropped first, because killing the nodes could violate them.
     pub(crate) fn close(&self) {
@@ -449,6 +450,7 @@ impl<N: Node> SimCluster<N> {
         lock(&self.0.after_turn).clear();
         drop(lock(&self.0.restart_if).take());
         *lock(&self.0.make) = Box::new(|_| unreachable!("no node starts after the cluster is closed"));
+        self.0.world.drop_tasks();
     }
 
     /// Starts a new process for `node`, unless one is already joining or running.

@@ -133,9 +133,7 @@ fn drive<N: Node>(
     if let Some(broken) = broken {
         cluster.recorder().fail(broken);
     }
-    let end = (cluster.broken(), shown.iter().flat_map(|show| show()).collect());
-    run.shared.close();
-    end
+    (cluster.broken(), shown.iter().flat_map(|show| show()).collect())
 }
 
 fn outcome(config: &RunConfig, world: &World) -> Outcome {

@@ -13,14 +13,12 @@ use crate::sync::lock;
 use devts_sim::check::register;
 use devts_sim::{Fault, FaultError, MachineId, Rng};
 use futures_util::FutureExt;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
-use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 /// The number of `is_over` calls in one virtual instant above which the workload is considered to be in a
@@ -82,35 +80,8 @@ pub(crate) struct RunData {
 #[derive(Debug, Default)]
 struct Tasks {
     count: usize,
-    running: BTreeMap<usize, (String, WorkloadTask)>,
-}
-
-/// A task of the workload.
-///
-/// The world's executor holds only this handle. That lets a run that fails early drop the future, which may
-/// hold the world in a reference cycle.
-#[derive(Clone, Default)]
-struct WorkloadTask(Arc<Mutex<Option<Work>>>);
-
-type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
-
-impl fmt::Debug for WorkloadTask {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("WorkloadTask")
-    }
-}
-
-impl Future for WorkloadTask {
-    type Output = ();
-
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let Some(mut work) = lock(&self.0).take() else { return Poll::Ready(()) };
-        let polled = work.as_mut().poll(cx);
-        if polled.is_pending() {
-            *lock(&self.0) = Some(work);
-        }
-        polled
-    }
+    /// The numbers of the tasks that have not completed.
+    running: BTreeSet<usize>,
 }
 
 impl RunData {
@@ -139,18 +110,20 @@ impl RunData {
 
     /// Returns the names of the workload tasks that are still running.
     pub(crate) fn running(&self) -> Vec<String> {
-        lock(&self.tasks).running.values().map(|(name, _)| name.clone()).collect()
+        let name = |&number: &usize| match number {
+            1 => "the workload".into(),
+            _ => format!("part {number} of the workload"),
+        };
+        lock(&self.tasks).running.iter().map(name).collect()
     }
 
-    /// Registers an empty task of the workload, and returns it with its number. The caller sets its future.
-    fn add_task(&self) -> (usize, WorkloadTask) {
-        let part = WorkloadTask::default();
+    /// Registers a task of the workload, and returns its number.
+    fn add_task(&self) -> usize {
         let mut tasks = lock(&self.tasks);
         tasks.count += 1;
         let number = tasks.count;
-        let name = if number == 1 { "the workload".into() } else { format!("part {number} of the workload") };
-        tasks.running.insert(number, (name, part.clone()));
-        (number, part)
+        tasks.running.insert(number);
+        number
     }
 
     /// Removes a task that has completed, and records its failure.
@@ -160,15 +133,6 @@ impl RunData {
             Ok(Ok(())) => {}
             Ok(Err(error)) => recorder.fail(Broken::Workload { error: error.line() }),
             Err(_) => recorder.fail(Broken::Panicked { text: panics::take().join("; then ") }),
-        }
-    }
-
-    /// Drops the workload tasks that are still running at the end of the run.
-    pub(crate) fn close(&self) {
-        let running = std::mem::take(&mut lock(&self.tasks).running);
-        for (_, part) in running.into_values() {
-            let work = lock(&part.0).take();
-            drop(work);
         }
     }
 }
@@ -340,12 +304,11 @@ impl<N: Node> Run<N> {
     ///
     /// The run waits for the task to finish, and fails if the task returns an error or panics.
     pub fn spawn(&self, work: impl Future<Output = Result> + Send + 'static) {
-        let (number, part) = self.shared.add_task();
+        let number = self.shared.add_task();
         let run = self.clone();
-        *lock(&part.0) = Some(Box::pin(async move {
+        self.cluster.world().spawn(async move {
             let result = AssertUnwindSafe(work).catch_unwind().await;
             run.shared.end_task(number, result, run.cluster.recorder());
-        }));
-        self.cluster.world().spawn(part);
+        });
     }
 }

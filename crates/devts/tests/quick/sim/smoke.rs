@@ -82,3 +82,19 @@ fn the_nodes_of_a_cluster_are_dropped_with_its_world() {
     drop((cluster, world));
     assert_eq!(Arc::strong_count(&counted), 1);
 }
+
+#[test]
+fn task_that_holds_its_run_is_dropped_at_the_end_of_the_run() {
+    let counted = Arc::new(());
+    devts::sim::seeds(1).check(|sim: &mut Sim<Counter>| {
+        let run = sim.nodes(1, |_| Counter::default());
+        let held = (run.clone(), counted.clone());
+        run.cluster().world().spawn(async move {
+            let _held = held;
+            std::future::pending().await
+        });
+        sim.lasting(Duration::from_secs(1));
+        sim.only_delivery();
+    });
+    assert_eq!(Arc::strong_count(&counted), 1);
+}
