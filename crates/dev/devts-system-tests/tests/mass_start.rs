@@ -12,15 +12,16 @@ mod member;
 mod process;
 
 use member::{Member, timed};
+use process::free_address;
 use std::thread;
 
 /// As after a power failure, all processes join at the same time through the only running node.
 #[test]
 fn fifty_processes_that_start_at_once_form_one_cluster() {
-    let mut members = vec![Member::start(1, &[], "127.0.0.1:0", "1")];
+    let mut members = vec![Member::start(1, &[], &free_address(), "1")];
     let seed = members[0].address.clone();
     timed("fifty started at once, each sees all", "5 s", || {
-        let start = |id| Member::start(id, &[], "127.0.0.1:0", &seed);
+        let start = |id| Member::start(id, &[], &free_address(), &seed);
         let started: Vec<Member> = thread::scope(|scope| {
             let starts: Vec<_> = (2..=50).map(|id| scope.spawn(move || start(id))).collect();
             starts.into_iter().map(|started| started.join().unwrap()).collect()

@@ -10,6 +10,14 @@ use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
+/// Returns an address that no other test gets.
+///
+/// The peers of a killed member keep dialling its port. If the kernel gave that port to a member of another
+/// test, the two clusters would merge.
+pub(crate) fn free_address() -> SocketAddr {
+    ([127, 0, 0, 1], devts_harness::free_port().unwrap()).into()
+}
+
 /// A node that runs on a dedicated runtime, so that a test can kill it.
 pub(crate) struct Member<N = Quiet> {
     runtime: Runtime,
@@ -32,13 +40,15 @@ impl Member {
 
 impl<N: Node> Member<N> {
     pub(crate) fn run(id: u64, seed: Option<SocketAddr>, node: N) -> Member<N> {
-        // The peers of a killed member keep dialling its port. If the kernel gave that port to a member of
-        // another test, the two clusters would merge.
-        let address = SocketAddr::from(([127, 0, 0, 1], devts_harness::free_port().unwrap()));
-        Member::of(devts::join(seed, node).bind(address).node_id(NodeId::new(id).unwrap()))
+        Member::of(devts::join(seed, node).node_id(NodeId::new(id).unwrap()))
     }
 
     pub(crate) fn of(builder: Builder<N>) -> Member<N> {
+        Member::bound(builder.bind(free_address()))
+    }
+
+    /// Like [`Member::of`], for a builder that already has its address.
+    pub(crate) fn bound(builder: Builder<N>) -> Member<N> {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let node = runtime.block_on(builder.into_future()).unwrap();

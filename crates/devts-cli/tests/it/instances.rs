@@ -1,6 +1,6 @@
 //! Tests the commands against instances whose nodes share one port.
 
-use crate::cluster::{Member, Running, command, devts, failure, json, text};
+use crate::cluster::{Member, Running, command, devts, failure, free_address, json, text};
 use devts::{Builder, Event, Node, NodeHandle, NodeId, Process};
 use devts_fixtures::nodes::Quiet;
 use devts_nodes::Kv;
@@ -47,11 +47,10 @@ struct Instance {
 }
 
 impl Instance {
-    /// Starts instance `number`, with the node ids `10 * number + 1` and up. A `port` of 0 picks a free one.
-    fn start(number: u64, seed: Option<SocketAddr>, port: u16) -> Instance {
+    /// Starts instance `number`, with the node ids `10 * number + 1` and up.
+    fn start(number: u64, seed: Option<SocketAddr>, address: SocketAddr) -> Instance {
         let process = Process::new(seed);
-        let address = SocketAddr::from(([127, 0, 0, 1], port));
-        let first = Member::of(with_id(process.join(Quiet), 10 * number + 1).bind(address));
+        let first = Member::bound(with_id(process.join(Quiet), 10 * number + 1).bind(address));
         let kv = first.add(with_id(process.join(Kv::default()), 10 * number + 2));
         first.add(with_id(process.join(Chat(format!("chat {number}"))), 10 * number + 3));
         Instance { first, kv }
@@ -60,8 +59,9 @@ impl Instance {
 
 /// Starts three instances, and waits until each of them sees all nodes as ready.
 fn cluster() -> [Instance; 3] {
-    let first = Instance::start(1, None, 0);
-    let [second, third] = [2, 3].map(|number| Instance::start(number, Some(first.first.address()), 0));
+    let first = Instance::start(1, None, free_address());
+    let [second, third] =
+        [2, 3].map(|number| Instance::start(number, Some(first.first.address()), free_address()));
     let instances = [first, second, third];
     for instance in &instances {
         instance.first.wait_for(9);
@@ -115,7 +115,7 @@ fn members_and_why_follow_an_instance_through_failure_and_restart() {
     let (code, error) = failure(&["stats", port, &address.to_string()]);
     assert_eq!((code, error.contains(&format!("{address} is down"))), (4, true), "{error}");
 
-    let restarted = Instance::start(4, Some(first.first.address()), address.port());
+    let restarted = Instance::start(4, Some(first.first.address()), address);
     wait_for_line(&[port], address, |line| line == "chat, kv, quiet  member");
     let records = json(&["why", port, &address.to_string()]);
     let mut explained: Vec<_> =
@@ -272,7 +272,7 @@ fn command_uses_the_certificate_of_a_running_instance_from_the_environment() {
     });
     let single_instance = [("DEVTS_EXPECT", "1".to_owned())];
     let process = Process::from_vars(variables.iter().cloned().chain(single_instance)).unwrap();
-    let first = Member::of(process.join(Quiet).bind("127.0.0.1:0"));
+    let first = Member::of(process.join(Quiet));
     first.add(process.join(Kv::default()));
     assert_eq!(first.id().get(), 7);
 

@@ -1,6 +1,6 @@
 //! Tests `devts backup`, `devts restore` and `devts store` against instances with `Services`.
 
-use crate::cluster::{Member, Running, devts, failure, json, text};
+use crate::cluster::{Member, Running, devts, failure, free_address, json, text};
 use devts::Process;
 use devts_nodes::Services;
 use std::net::SocketAddr;
@@ -26,7 +26,7 @@ impl Instance {
             let variables = [
                 ("DEVTS_SEEDS", seed.address().to_string()),
                 ("DEVTS_EXPECT", "3".into()),
-                ("DEVTS_BIND", "127.0.0.1:0".into()),
+                ("DEVTS_BIND", free_address().to_string()),
                 ("DEVTS_DATA", directory.display().to_string()),
                 (name, value.into()),
             ];

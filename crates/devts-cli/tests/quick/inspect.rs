@@ -46,7 +46,7 @@ fn port_selects_most_recent_process() {
     for id in [3, 4] {
         last.block_on(last.node.stop()).unwrap();
         let again = devts::join(first.address(), Quiet).bind(address).node_id(NodeId::new(id).unwrap());
-        last = Member::of(again);
+        last = Member::bound(again);
         first.wait_for(2);
     }
     last.block_on(last.node.stop()).unwrap();
@@ -240,7 +240,7 @@ fn address_selects_current_member_over_previous_processes() {
     second.kill();
     first.wait_for(1);
     let again = devts::join(first.address(), Quiet).bind(address).node_id(NodeId::new(4).unwrap());
-    let _again = Member::of(again);
+    let _again = Member::bound(again);
     first.wait_for(2);
     first.wait_until_ready();
     let output = devts(&["why", &first.port(), &port]);
@@ -260,7 +260,7 @@ fn members_omits_a_failed_node_that_a_restart_has_replaced() {
     second.kill();
     first.wait_for(1);
     let _again =
-        Member::of(devts::join(first.address(), Quiet).bind(address).node_id(NodeId::new(4).unwrap()));
+        Member::bound(devts::join(first.address(), Quiet).bind(address).node_id(NodeId::new(4).unwrap()));
     first.wait_for(2);
     let is_listed =
         |options: &[&str]| text(&[&["members", &first.port()], options].concat()).contains("\nn2 ");
@@ -391,8 +391,9 @@ fn key_in_environment_takes_precedence_over_other_variables() {
 #[test]
 fn host_name_selects_the_only_node_on_that_host() {
     let first = Member::start(1, None);
-    let second =
-        Member::of(devts::join(first.address(), Quiet).node_id(NodeId::new(2).unwrap()).bind("127.0.0.2:0"));
+    let second = Member::bound(
+        devts::join(first.address(), Quiet).node_id(NodeId::new(2).unwrap()).bind("127.0.0.2:0"),
+    );
     first.wait_for(2);
     let port = &first.port();
     assert!(text(&["stats", port, "localhost"]).starts_with("queues of n1"));
@@ -416,7 +417,7 @@ fn a_link_local_address_keeps_its_interface() {
     let file = std::env::temp_dir().join(format!("devts-look-local-{}", std::process::id()));
     std::fs::write(&file, Keyring::generate().unwrap()).unwrap();
     let joining = devts::join((), Quiet).security(Keyring::from_file(&file).unwrap());
-    let member = Member::of(joining.bind(format!("{ip}%{interface}:0")));
+    let member = Member::bound(joining.bind(format!("{ip}%{interface}:0")));
     let address = format!("{ip}%{interface}:{}", member.port());
     let list = text(&["members", &address, "--key", file.to_str().unwrap()]);
     assert!(list.contains("quiet"), "{list}");

@@ -1,6 +1,6 @@
 //! Tests the `bank` example in the simulator with all faults, and as three processes on both runtimes.
 
-use crate::process::{Process, Runtime, free_port};
+use crate::process::{Process, Runtime, free_address};
 use devts::sim::{Faults, Run, Sim, seeds};
 use devts_fixtures::store::recovery;
 use devts_harness::Directory;
@@ -47,7 +47,7 @@ fn a_simulated_bank_is_linearizable() {
 #[test]
 fn a_bank_of_three_processes_loses_no_money() {
     let directory = Directory::new("bank");
-    let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+    let addresses = [(); 3].map(|()| free_address());
     let seeds = addresses.join(",");
     let start = |index: usize| {
         let runtime = [Runtime::Tokio, Runtime::Smol][index % 2];

@@ -1,6 +1,6 @@
 //! Runs the `blobs` example as five processes on both runtimes, and changes the instances during writes.
 
-use crate::process::{Process, Runtime, free_port, program};
+use crate::process::{Process, Runtime, free_address, free_port, program};
 use devts_harness::http::Request;
 use devts_harness::{Directory, wait_for, wait_until};
 use std::collections::BTreeMap;
@@ -99,7 +99,7 @@ fn blobs_survive_a_kill_an_addition_a_removal_and_a_rolling_restart() {
     let mut cluster = Cluster {
         directory: Directory::new("blobs"),
         http_ports: ports,
-        addresses: [(); 7].map(|()| format!("127.0.0.1:{}", free_port())),
+        addresses: [(); 7].map(|()| free_address()),
         running: BTreeMap::new(),
         peak_memory: 0,
     };

@@ -3,7 +3,7 @@
 #[cfg(target_os = "linux")]
 use crate::{machines::Machines, partition::skipped};
 
-use crate::process::{Process, Runtime, free_port};
+use crate::process::{Process, Runtime, free_address};
 use devts_harness::{Directory, wait_for};
 use std::process::Command;
 
@@ -18,7 +18,7 @@ struct Pods {
 impl Pods {
     /// Starts the first `running` of three local processes.
     fn start(test: &str, running: usize) -> Pods {
-        let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+        let addresses = [(); 3].map(|()| free_address());
         Pods::start_at(test, running, addresses, [(); 3].map(|()| vec!["env".to_owned()]))
     }
 

@@ -2,14 +2,15 @@
 //! members must detect and distinguish the three cases, and no event may be lost.
 
 use crate::member::{Member, form, timed, wait_counted, wait_nothing_lost};
+use crate::process::free_address;
 use std::time::{Duration, Instant};
 
 /// Starts nine members that see each other and emit events.
 fn nine() -> Vec<Member> {
-    let first = Member::start(1, &[], "127.0.0.1:0", "1"); // no node listens there
+    let first = Member::start(1, &[], &free_address(), "1"); // no node listens there
     let seed = first.address.clone();
     let mut members = vec![first];
-    members.extend((2..=9).map(|id| Member::start(id, &[], "127.0.0.1:0", &seed)));
+    members.extend((2..=9).map(|id| Member::start(id, &[], &free_address(), &seed)));
     form(&mut members);
     // A node reports no member as lost during its first `silent_after`, so let all of them run for longer
     // than that.

@@ -191,3 +191,11 @@ pub(crate) fn program(example: &str) -> PathBuf {
 pub(crate) fn free_port() -> u16 {
     devts_harness::free_port().unwrap()
 }
+
+/// Returns a loopback address with a reserved port.
+///
+/// The peers of a killed node keep dialling its port. If the kernel gave that port to a node of another
+/// test, the two clusters would merge.
+pub(crate) fn free_address() -> String {
+    format!("127.0.0.1:{}", free_port())
+}

@@ -1,7 +1,7 @@
 //! Runs the `service` example on loopback: its routes, readiness, shutdown and data directory.
 
 use crate::http::Site;
-use crate::process::{Process, Runtime, free_port, program};
+use crate::process::{Process, Runtime, free_address, free_port, program};
 use crate::systemd::next_notification;
 use devts::security::Keyring;
 use devts_harness::http::{Connection, Request};
@@ -33,7 +33,7 @@ fn the_service_logs_why_it_cannot_listen() {
 #[test]
 fn the_service_does_not_join_without_its_http_port() {
     let taken = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
-    let command = alone(&format!("127.0.0.1:{}", free_port()), taken.local_addr().unwrap().port());
+    let command = alone(&free_address(), taken.local_addr().unwrap().port());
     let mut process = Process::run(Runtime::Tokio, command, "without its HTTP port");
     process.wait_log("cannot listen on HTTP port");
     assert!(!process.wait_exit().success());
@@ -50,7 +50,7 @@ impl Deployment {
     fn new(test: &str) -> Deployment {
         let directory = Directory::new(test);
         std::fs::write(directory.path().join("cluster.keys"), Keyring::generate().unwrap()).unwrap();
-        Deployment { directory, addresses: [(); 3].map(|()| format!("127.0.0.1:{}", free_port())) }
+        Deployment { directory, addresses: [(); 3].map(|()| free_address()) }
     }
 
     fn start(&self, instance: usize) -> Site {
@@ -219,7 +219,7 @@ fn sigterm_lets_a_request_in_flight_use_the_store_and_exits_with_success() {
 
 #[test]
 fn unknown_variables_are_logged() {
-    let mut command = alone(&format!("127.0.0.1:{}", free_port()), free_port());
+    let mut command = alone(&free_address(), free_port());
     command.envs([("DEVTS_ADVERTIZE", "a"), ("DEVTS_DATA_DIR", "data")]);
     let process = Process::run(Runtime::Tokio, command, "with unknown variables");
     process.wait_log("\"DEVTS_ADVERTIZE\": did you mean DEVTS_ADVERTISE?");

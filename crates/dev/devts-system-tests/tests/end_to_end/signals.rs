@@ -2,9 +2,9 @@
 //! the process immediately.
 
 use crate::member::Member;
-use crate::process::{Process, Runtime};
+use crate::process::{Process, Runtime, free_address};
 #[cfg(target_os = "linux")]
-use crate::process::{free_port, program};
+use crate::process::program;
 use devts_harness::Directory;
 use std::net::{Ipv4Addr, TcpListener};
 
@@ -42,7 +42,7 @@ fn a_signal_during_the_start_of_process_1_ends_it() {
         return crate::partition::skipped("a signal to process 1", "cannot create a PID namespace");
     }
     let directory = Directory::new("process-1");
-    let [own, absent, http] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+    let [own, absent, http] = [(); 3].map(|()| free_address());
     let mut command = namespace();
     command.arg(program("three")).arg("serve").env("DEVTS_DATA", directory.path()).env("HTTP_ADDRESS", http);
     command.env("DEVTS_SEEDS", format!("{own},{absent}")).env("DEVTS_BIND", own).env("DEVTS_EXPECT", "3");
@@ -67,7 +67,7 @@ fn second_signal_exits_the_process_immediately() {
 #[test]
 fn second_signal_exits_a_process_with_a_blocked_handler() {
     for id in [1, 2] {
-        let mut member = Member::start(id, &[], "127.0.0.1:0", "1"); // no node listens there
+        let mut member = Member::start(id, &[], &free_address(), "1"); // no node listens there
         member.process.type_line("block");
         member.process.wait_out("blocked");
         assert_eq!(member.process.interrupt_until_exit(), Some(128 + 2));

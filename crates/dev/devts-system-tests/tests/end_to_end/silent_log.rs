@@ -1,7 +1,7 @@
 //! Tests a node whose log output blocks, as it does in a terminal after ctrl-s.
 
 use crate::http::Site;
-use crate::process::{Process, Runtime, free_port};
+use crate::process::{Process, Runtime, free_address, free_port};
 use crate::service::alone;
 use devts_harness::{Directory, run};
 use std::fs::OpenOptions;
@@ -17,7 +17,7 @@ fn node_keeps_running_while_its_log_output_is_blocked() {
     let mut pipe = OpenOptions::new().read(true).write(true).open(&log).unwrap();
     thread::spawn(move || while pipe.write_all(&[b'\n'; 4096]).is_ok() {}); // keeps the pipe full
 
-    let [first, second, third] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+    let [first, second, third] = [(); 3].map(|()| free_address());
     let key = devts::security::Keyring::generate().unwrap();
     let start = |address: &str, has_log: bool| {
         let port = free_port();

@@ -2,7 +2,7 @@
 
 use crate::deploy::SYSTEMD;
 use crate::partition::skipped;
-use crate::process::{Process, Runtime, free_port};
+use crate::process::{Process, Runtime, free_address, free_port};
 use crate::service::alone;
 use devts::security::Keyring;
 use devts_harness::{Directory, TIMEOUT, run};
@@ -32,7 +32,7 @@ fn the_unit_names_the_key_file() {
 
     let directory = Directory::new("unit");
     std::fs::write(directory.path().join("cluster.keys"), Keyring::generate().unwrap()).unwrap();
-    let address = format!("127.0.0.1:{}", free_port());
+    let address = free_address();
     let mut command = alone(&address, free_port());
     command.env_remove("DEVTS_KEYS");
     command.env("DEVTS_KEY_FILE", file.replace("/etc/store", &directory.path().display().to_string()));
@@ -83,7 +83,7 @@ fn service_notifies_systemd_and_tolerates_a_missing_socket() {
         UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap(),
     ];
     for (socket, address) in sockets.iter().zip([path.display().to_string(), format!("@{name}")]) {
-        let mut command = alone(&format!("127.0.0.1:{}", free_port()), free_port());
+        let mut command = alone(&free_address(), free_port());
         command.env("NOTIFY_SOCKET", &address);
         let mut service = Process::run(Runtime::Tokio, command, &address);
         assert_eq!(next_notification(socket), "READY=1", "{address}");
@@ -92,7 +92,7 @@ fn service_notifies_systemd_and_tolerates_a_missing_socket() {
         let next = std::iter::repeat_with(|| next_notification(socket)).find(|state| state != "READY=1");
         assert_eq!(next.unwrap(), "STOPPING=1", "{address}");
     }
-    let mut command = alone(&format!("127.0.0.1:{}", free_port()), free_port());
+    let mut command = alone(&free_address(), free_port());
     command.env("NOTIFY_SOCKET", directory.path().join("nobody"));
     let mut service = Process::run(Runtime::Tokio, command, "without systemd");
     service.wait_log("cannot send READY=1 to systemd");

@@ -1,7 +1,7 @@
 //! Tests the `why` example, and compares its output with the troubleshooting page.
 
 use crate::member::Member;
-use crate::process::program;
+use crate::process::{free_address, program};
 use devts_harness::run;
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -37,9 +37,9 @@ fn why_output_in_the_manual_matches_the_example() {
 /// member.
 #[test]
 fn why_distinguishes_a_killed_process_from_a_frozen_one() {
-    let mut killed = Member::start(1, &[], "127.0.0.1:0", "1"); // no node listens there
+    let mut killed = Member::start(1, &[], &free_address(), "1"); // no node listens there
     let seed = killed.address.clone();
-    let mut others: Vec<Member> = (2..=4).map(|id| Member::start(id, &[], "127.0.0.1:0", &seed)).collect();
+    let mut others: Vec<Member> = (2..=4).map(|id| Member::start(id, &[], &free_address(), &seed)).collect();
     others.iter_mut().for_each(|member| member.wait_all(4));
     let frozen = others.pop().unwrap();
     // A member enters the view through gossip, possibly before there is a connection to lose.
