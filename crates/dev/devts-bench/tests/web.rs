@@ -40,7 +40,7 @@ fn cells<'a>(table: &'a str, name: &str) -> Vec<&'a str> {
 fn web_reports_and_plots_every_workload() {
     let (table, plot) = run("web --quick --sessions 5000 --dir DIR --svg SVG");
     let rows = table.lines().filter(|line| line.contains("**")).count();
-    assert_eq!(rows, 1 + 3 + 2, "memory, jobs, appends with 1 and 64 tasks:\n{table}");
+    assert_eq!(rows, 1 + 3 + 2 * 2, "memory, jobs, appends in two roles with 1 and 64 tasks:\n{table}");
     assert_eq!(plot.matches("<rect").count(), rows + 1);
 }
 

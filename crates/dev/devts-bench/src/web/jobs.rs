@@ -1,10 +1,12 @@
 //! Measures the job queue of devts against Redis's reliable queue pattern, with comparable durability.
 //!
-//! With devts, this process pushes the jobs, each with a call of its own, and all three run workers. On both
-//! sides, a round lasts from the first push until the completion of the last job is on a quorum.
+//! With devts, this process is a follower. It pushes the jobs, each with a call of its own, and all three
+//! processes run workers. On both sides, a round lasts from the first push until the completion of the last
+//! job is on a quorum.
 
 use super::Options;
 use super::report::{Pair, Report, Row, Unit};
+use super::role::Role;
 use super::rounds::{TIMEOUT, join};
 use super::server::{DURABLE, QUORUM_REPLICAS, Redis, connect, replicate};
 use crate::Result;
@@ -74,6 +76,7 @@ async fn compare(options: &Options, load: Load, jobs: u64) -> Result<Row> {
     let fleet = start_peers(&directory, &[MEMBER.name, &workers.to_string()])?;
     let devts = DevtsQueue::start(Place::of(&fleet, 0)?, Arc::new(Tokio::current()?), workers).await?;
     devts.round(pushers, pushers).await?; // waits for the first election
+    Role::Follower.assume(devts.queues.store()).await?;
     let redis = Redis::replicated(options.scratch(), &DURABLE).await?;
     let baseline = RedisQueue::start(&redis, load).await?;
     baseline.round(pushers).await?; // devts has had such a round too
@@ -84,6 +87,7 @@ async fn compare(options: &Options, load: Load, jobs: u64) -> Result<Row> {
     for _ in 0..options.rounds() {
         row.push(Pair { devts: devts.round(pushers, jobs).await?, baseline: baseline.round(jobs).await? });
     }
+    Role::Follower.check(devts.queues.store())?;
     devts.queues.store().node().stop().await?;
     Ok(row)
 }

@@ -11,6 +11,7 @@ mod jobs;
 mod memory;
 mod report;
 mod restart;
+mod role;
 mod rounds;
 mod server;
 mod service;

@@ -4,6 +4,7 @@
 
 use super::Options;
 use super::report::Report;
+use super::role::Role;
 use super::rounds::{Caller, compare};
 use super::server::{DURABLE, QUORUM_REPLICAS, Redis, connect, replicate};
 use crate::Result;
@@ -51,7 +52,12 @@ pub(super) async fn measure(options: &Options, report: &mut Report) -> Result {
 
     let redis = Redis::replicated(options.scratch(), &DURABLE).await?;
     let baseline = RedisAppender { connection: connect(&redis.client).await?, client: redis.client.clone() };
-    compare(options, report, "append to a stream", streams.clone(), ("Redis XADD + WAIT", baseline)).await?;
+    for role in [Role::Follower, Role::Leader] {
+        role.assume(streams.store()).await?;
+        let workload = format!("append to a stream {}", role.label());
+        compare(options, report, &workload, streams.clone(), ("Redis XADD + WAIT", baseline.clone())).await?;
+        role.check(streams.store())?;
+    }
     report.notes.push(format!(
         "Streams, with messages of {} B: devts fsyncs each on two of three processes, and encrypts. Redis runs with \
          `appendfsync always` and two replicas, and `WAIT`s for one, which does not promise an fsync there.",
