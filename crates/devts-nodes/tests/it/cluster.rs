@@ -11,6 +11,7 @@ use devts_nodes::{
 use futures_util::StreamExt;
 use futures_util::future::{Either, select as first};
 use futures_util::stream::select;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -81,6 +82,14 @@ async fn kv(
 ) -> Result<KvHandle> {
     let builder = devts::join(seeds, Kv::new(config)).profile(Profile::Local).runtime(runtime.clone());
     Ok(builder.await?.into())
+}
+
+/// Returns an address at which a node of this runtime can listen later, and which no other test can take.
+async fn free_address(runtime: &ArcRuntime) -> Result<SocketAddr> {
+    if runtime.name() == "sim" {
+        return Ok(runtime.transport().listen(([127, 0, 0, 1], 0).into()).await?.address());
+    }
+    Ok(([127, 0, 0, 1], devts_harness::free_port()?).into())
 }
 
 /// Waits until this node holds the value.
@@ -169,7 +178,7 @@ async fn a_watcher_gets_the_current_entries_and_all_later_changes(runtimes: Runt
 /// Two separate clusters write the same key. After they merge, both have the same value, and the lost write
 /// is reported.
 async fn diverged_maps_merge_and_report_lost_writes(runtimes: Runtimes) -> Result {
-    let free = runtimes.two.transport().listen(([127, 0, 0, 1], 0).into()).await?.address();
+    let free = free_address(&runtimes.two).await?;
     // Slow down redialing, so that both nodes write before they connect.
     let mut config = Config::local();
     config.engine.redial = (Duration::from_secs(2), Duration::from_secs(2));
@@ -204,7 +213,7 @@ async fn diverged_maps_merge_and_report_lost_writes(runtimes: Runtimes) -> Resul
 
 /// One cluster writes a key, a separate cluster deletes it later, and then the two merge.
 async fn delete_wins_over_an_older_put_that_arrives_later(runtimes: Runtimes) -> Result {
-    let free = runtimes.two.transport().listen(([127, 0, 0, 1], 0).into()).await?.address();
+    let free = free_address(&runtimes.two).await?;
     let mut config = Config::local();
     config.engine.redial = (Duration::from_secs(2), Duration::from_secs(2));
     let one: KvHandle =

@@ -3,12 +3,13 @@
 
 use crate::common::{self, ArcRuntime, ledger, stop, until};
 use devts::stats::Way;
+use std::net::{Ipv6Addr, SocketAddr};
 
 async fn nodes_with_ipv4_and_ipv6_addresses(runtime: ArcRuntime) {
     let first = ledger(&runtime, ()).bind("[::1]:0").await.unwrap();
     let port = first.address().port();
     assert_eq!(first.address().to_string(), format!("[::1]:{port}"));
-    let free = runtime.transport().listen("[::1]:0".parse().unwrap()).await.unwrap().address();
+    let free = SocketAddr::from((Ipv6Addr::LOCALHOST, devts_harness::free_port().unwrap()));
     let second = ledger(&runtime, format!("[::1]:{port}")).bind(free).advertise(free).must_join();
     let second = second.await.unwrap();
     let third = ledger(&runtime, second.address()).must_join().await.unwrap();

@@ -2,9 +2,9 @@
 //! the process immediately.
 
 use crate::member::Member;
-use crate::process::{Process, Runtime, free_address};
 #[cfg(target_os = "linux")]
 use crate::process::program;
+use crate::process::{Process, Runtime, free_address};
 use devts_harness::Directory;
 use std::net::{Ipv4Addr, TcpListener};
 
