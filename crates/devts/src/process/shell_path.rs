@@ -8,17 +8,21 @@ use std::path::{Path, is_separator};
 /// volume that was meant.
 pub(super) fn expand(variable: &str, path: &str, home: Option<String>) -> Result<String, String> {
     let has_variable = has_posix_variable(path) || has_windows_variable(path);
-    if !path.starts_with('~') && !has_variable {
+    let has_comment = has_comment(path);
+    if !path.starts_with('~') && !has_variable && !has_comment {
         return Ok(path.into());
     }
     // Earlier releases took such a path literally, and any other path would be an empty disk.
     if let Ok(literal) = Path::new(path).canonicalize() {
         log::warn!(
             target: "devts",
-            "{variable} is {path:?}, and is not expanded because {} exists: set it to an absolute path",
+            "{variable} is {path:?}, and is taken literally because {} exists: set it to an absolute path",
             literal.display()
         );
         return Ok(path.into());
+    }
+    if has_comment {
+        return Err(format!("is {path:?}, which ends in a comment: move the comment to a line of its own"));
     }
     let below_home = path.strip_prefix('~').filter(|rest| rest.is_empty() || rest.starts_with(is_separator));
     match (below_home.filter(|_| !has_variable), home) {
@@ -26,6 +30,13 @@ pub(super) fn expand(variable: &str, path: &str, home: Option<String>) -> Result
         (Some(_), None) => Err(format!("is {path:?}, but HOME is not set: use an absolute path")),
         (None, _) => Err(format!("is {path:?}, which only a shell can expand: set it to an absolute path")),
     }
+}
+
+/// A number sign before a digit is more likely part of a name, as in `disk #2`.
+fn has_comment(path: &str) -> bool {
+    path.match_indices('#').any(|(at, _)| {
+        path[..at].ends_with([' ', '\t']) && !path[at + 1..].starts_with(|c: char| c.is_ascii_digit())
+    })
 }
 
 fn has_posix_variable(path: &str) -> bool {
