@@ -319,6 +319,37 @@ fn second_node_in_a_directory_says_at_once_that_it_waits_for_the_lock() {
     });
 }
 
+/// Copies of one data directory do not count each other, so they never found a cluster.
+#[test]
+fn founders_with_the_same_id_warn_of_each_other() {
+    capture_log();
+    with_world(76, async |world| {
+        let runtimes = ["n1", "n2"].map(|name| Arc::new(world.machine(name)) as common::ArcRuntime);
+        let [first, second] = runtimes.each_ref().map(|runtime| {
+            let node = ledger(runtime, ["n1:4076", "n2:4076"]).bind(4076);
+            node.node_id(NodeId::new(76).unwrap()).expect(3).into_future()
+        });
+        let (first, second) = futures_util::future::join(first, second).await;
+        assert!(first.is_err() && second.is_err());
+    });
+    for peer in ["127.0.0.1:4076", "127.0.0.2:4076"] {
+        let warnings = lines_with(&format!("has the same node id, at {peer}"));
+        assert!(matches!(&warnings[..], [line] if line.starts_with("WARN")), "{:?}", lines_with(":4076"));
+    }
+}
+
+#[test]
+fn node_warns_if_it_listens_on_loopback_but_advertises_another_address() {
+    capture_log();
+    with_world(77, async |world| {
+        let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
+        let node = ledger(&runtime, ()).bind(4077).advertise("192.0.2.1:4077").await.unwrap();
+        node.stop().await.unwrap();
+    });
+    let line = "WARN devts advertising 192.0.2.1:4077 but listening on 127.0.0.1:4077, which other machines";
+    assert_eq!(lines_with(line).len(), 1, "{:?}", lines_with(":4077"));
+}
+
 #[test]
 fn a_joiner_logs_what_it_waits_for() {
     capture_log();

@@ -47,7 +47,8 @@ pub enum Output {
     /// Another process with this node's id is running at this address. Repeated until that process exits and
     /// this node can join.
     IdInUse { address: SocketAddr },
-    /// An older process with this node's id was still running, and has been told to stop.
+    /// An older process with this node's id was still running, and has been told to stop. If
+    /// `older.boot` is 0, the other process is instead waiting to join.
     Supersedes { older: Life, address: SocketAddr },
     /// A peer has tested this node's advertised address.
     DialledBack { by: NodeId, address: SocketAddr, result: DialBack },

@@ -63,10 +63,27 @@ pub(crate) async fn listen(
         None => best(&resolver.resolve("advertise", name).await?, bound)
             .ok_or_else(|| refused("advertise", name))?,
     };
-    if address.ip().is_loopback() && !bound.ip().is_loopback() {
-        log::warn!(target: "devts", "`advertise` is {address}: other machines cannot reach a loopback address");
-    }
+    warn_if_unreachable(address, bound);
     Ok((listener, address))
+}
+
+/// Warns if only one of the two addresses is a loopback address. That is no error, because a proxy on the
+/// same host may connect them.
+fn warn_if_unreachable(advertised: SocketAddr, bound: SocketAddr) {
+    match (advertised.ip().is_loopback(), bound.ip().is_loopback()) {
+        (true, false) => log::warn!(
+            target: "devts",
+            "advertising {advertised}: other machines cannot reach a loopback address. If `/etc/hosts` maps this \
+             machine's name to it, advertise an IP address or `auto`"
+        ),
+        (false, true) => log::warn!(
+            target: "devts",
+            "advertising {advertised} but listening on {bound}, which other machines cannot reach: bind \
+             0.0.0.0:{} unless a proxy forwards the connections",
+            bound.port()
+        ),
+        _ => {}
+    }
 }
 
 /// Picks the address that other nodes are most likely to reach.

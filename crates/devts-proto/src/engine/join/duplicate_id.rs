@@ -230,17 +230,31 @@ impl Join {
     /// Refuses a process that has been superseded, and includes the address of the newer process, which may
     /// be this node.
     pub(crate) fn refuse_older_process(&mut self, env: &mut Env, link: LinkId, older: Life, at: SocketAddr) {
-        let now = env.now;
         let me = env.members.me();
         let known = env.members.get(older.node).map(|known| known.claim.address);
         let younger = if older.node == me.life.node { Some(me.address) } else { known };
-        if older.node == me.life.node
-            && self.duplicate_reported_at.is_none_or(|met| now.since(met) >= NOTICE_INTERVAL)
-        {
-            self.duplicate_reported_at = Some(now);
-            env.out.push_back(Output::Supersedes { older, address: at });
+        if older.node == me.life.node {
+            self.report_duplicate(env, older, at);
         }
         handshake::refuse_with_address(env, link, Refusal::Superseded, younger);
+    }
+
+    /// Reports the sender of a `Hello` if it is another joiner with this joiner's id. The two do not count
+    /// towards each other's majority, so there may never be a member that could report them.
+    pub(crate) fn report_if_duplicate_joiner(&mut self, env: &mut Env, hello: &Hello) {
+        let me = env.members.me();
+        if hello.joining && hello.life.node == me.life.node && hello.address != me.address {
+            // As in a lookup, the boot number 0 stands for a process that waits to join.
+            self.report_duplicate(env, Life { boot: 0, ..hello.life }, hello.address);
+        }
+    }
+
+    /// Reports another process with this node's id, at most once per [`NOTICE_INTERVAL`].
+    fn report_duplicate(&mut self, env: &mut Env, older: Life, address: SocketAddr) {
+        if self.duplicate_reported_at.is_none_or(|at| env.now.since(at) >= NOTICE_INTERVAL) {
+            self.duplicate_reported_at = Some(env.now);
+            env.out.push_back(Output::Supersedes { older, address });
+        }
     }
 }
 

@@ -216,6 +216,7 @@ impl Join {
     /// Handles a `Hello` that arrives while this node is still joining. This node cannot admit the peer, but
     /// may vote for it.
     pub(crate) fn on_hello_while_joining(&mut self, env: &mut Env, id: LinkId, hello: &Hello) {
+        self.report_if_duplicate_joiner(env, hello);
         let now = env.now;
         let me = env.members.me();
         // Only other joiners of the same kind count towards `expect`.
