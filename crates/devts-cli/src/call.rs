@@ -3,7 +3,7 @@
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
 use crate::json_value::JsonValue;
-use crate::output::{json, line, printable};
+use crate::output::{json, line, note, printable};
 use devts::NodeId;
 use devts::codecs::Named;
 use devts::errors::RequestError;
@@ -38,7 +38,7 @@ impl Event {
 /// Emit an event to all nodes
 ///
 /// The event must be declared with `codec = "cbor"`. Nodes that have no handler for this name and version
-/// ignore it. The command fails if no node has a handler.
+/// ignore it. The command fails if no node has a handler, or warns if one that does not respond might.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Emit {
     #[command(flatten)]
@@ -63,11 +63,16 @@ impl Emit {
 
 /// Checks that at least one node handles this event in CBOR. If none does, the error lists the versions and
 /// codecs that the nodes do handle.
+///
+/// A member that fails to respond may have a handler, so the error is then only a warning.
 async fn find_handler(guest: &Guest, name: &str, version: u16) -> Result<(), Failure> {
     let mut others = BTreeSet::new();
+    let mut unresponsive = Vec::new();
     for member in guest.view().iter().filter(|member| member.id != guest.id()) {
-        // A member that fails to respond may have a handler, so the event is emitted anyway.
-        let Ok(events) = guest.events_of(member.id).await else { return Ok(()) };
+        let Ok(events) = guest.events_of(member.id).await else {
+            unresponsive.push(guest.name(member.id));
+            continue;
+        };
         if events.iter().any(|event| event.takes_cbor(name, version)) {
             return Ok(());
         }
@@ -82,7 +87,15 @@ async fn find_handler(guest: &Guest, name: &str, version: u16) -> Result<(), Fai
     });
     let known: Vec<String> = known.collect();
     let suffix = if known.is_empty() { String::new() } else { format!("; found {}", known.join(" and ")) };
-    Err(Failure::other(format!("no node handles event `{name}` version {version} in CBOR{suffix}")))
+    let problem = format!("no node handles event `{name}` version {version} in CBOR{suffix}");
+    if unresponsive.is_empty() {
+        return Err(Failure::other(problem));
+    }
+    note(format!(
+        "warning: {problem}. Emitting it anyway, because {} did not respond",
+        unresponsive.join(", ")
+    ));
+    Ok(())
 }
 
 /// Send an event to one node and print its reply

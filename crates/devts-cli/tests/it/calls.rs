@@ -1,6 +1,6 @@
 //! Tests for `devts watch`, `devts emit` and `devts request`.
 
-use crate::cluster::{Member, Running, command, failure, json, text};
+use crate::cluster::{Member, Running, command, devts, failure, json, text};
 use devts::codecs::Codec;
 use devts::membership::GUEST;
 use devts::stats::PeerStats;
@@ -123,6 +123,18 @@ fn failed_emit_and_request_report_the_cause() {
         "`-5` must be parsed as JSON, not as an option"
     );
     assert!(failure(&["emit", &shop.port(), "devts.why", "{}"]).1.contains("cannot be an event name"));
+}
+
+/// The frozen member may have left the view by then, so the command either warns or fails.
+#[test]
+#[ignore = "slow"]
+fn emit_without_a_known_handler_is_not_silent_beside_a_frozen_member() {
+    let shop = Member::run(1, None, Shop::default());
+    let frozen = Member::run(2, Some(shop.address()), Shop::default());
+    shop.wait_for(2);
+    let _guard = frozen.freeze();
+    let error = String::from_utf8(devts(&["emit", &shop.port(), "order.lost", "1"]).stderr).unwrap();
+    assert!(error.contains("no node handles event `order.lost`"), "{error}");
 }
 
 /// Stdout and stderr share one pipe, so the test can check where each note appears among the lines.
