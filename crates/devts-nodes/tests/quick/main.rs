@@ -16,6 +16,7 @@ mod page_access;
 mod queue;
 mod queue_keys;
 mod services;
+mod services_directories;
 mod sessions;
 mod streams;
 mod updates;

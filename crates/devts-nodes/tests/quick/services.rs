@@ -1,5 +1,7 @@
 //! Tests the handlers of a small axum application on `Services`, as its author would: on tokio with a
 //! temporary process, and in the simulator.
+//!
+//! The manual tells users to copy this file, so it must use no fixtures.
 
 use axum::Router;
 use axum::body::Body;
@@ -9,16 +11,14 @@ use axum::http::{Request, StatusCode};
 use axum::routing::post;
 use devts::sim::{Run, Shared, Sim, seeds};
 use devts::{FeedItem, Node, Process, Result};
-use devts_fixtures::SECOND;
-use devts_fixtures::store::recovery::must_recover_beside;
 use devts_nodes::Services;
-use devts_nodes::queue::Queues;
 use devts_nodes::sessions::SessionStore;
-use devts_nodes::store::StoreHandle;
 use std::collections::BTreeSet;
+use std::time::Duration;
 use tower_service::Service;
 use tower_sessions::{Session, SessionManagerLayer};
 
+const SECOND: Duration = Duration::from_secs(1);
 const LOGINS_PER_HOUR: u32 = 2;
 
 // ---- the application ----
@@ -93,43 +93,11 @@ async fn handlers_run_on_a_temporary_process() -> Result {
     process.stop().await
 }
 
-/// Deployed instances depend on the directory names, and on the order in which the nodes join.
-#[tokio::test]
-async fn directories_and_join_order_are_stable() -> Result {
-    let process = Process::temporary()?;
-    Services::start(&process).await?;
-    assert_eq!(format!("{process:?}"), r#"Process { nodes: ["kv", "hub", "raft-store/queues"], .. }"#);
-    let directories = std::fs::read_dir(process.data_dir()?)?.map(|entry| entry.unwrap().file_name());
-    assert_eq!(directories.collect::<BTreeSet<_>>(), ["kv".into(), "queues".into()].into());
-    process.stop().await
-}
-
-#[tokio::test]
-async fn failed_start_names_the_directory_and_can_be_retried() -> Result {
-    let process = Process::temporary()?;
-    Services::start(&process).await?.store().put("key", "value").await?;
-    process.stop().await?;
-    let queues = process.path("queues")?;
-    for file in std::fs::read_dir(&queues)? {
-        std::fs::write(file?.path(), "this is not a write-ahead log".repeat(100))?;
-    }
-
-    let restarted = Process::new(()).with_data(process.data_dir()?);
-    let error = format!("{:?}", Services::start(&restarted).await.unwrap_err());
-    assert!(error.contains(queues.to_str().unwrap()), "{error}");
-    assert_eq!(format!("{restarted:?}"), "Process { nodes: [], .. }");
-
-    std::fs::remove_dir_all(queues)?;
-    Services::start(&restarted).await?.store().put("key", "value").await?;
-    restarted.stop().await
-}
-
 // ---- in the simulator ----
 
-/// Gives the workload access to an instance's routes and store.
+/// Gives the workload access to an instance's routes.
 struct Web {
     routes: Router,
-    store: StoreHandle<Queues>,
 }
 
 #[devts::node("web")]
@@ -150,11 +118,10 @@ fn every_accepted_order_gets_a_receipt_under_random_faults() {
                 let send = async move |receipt| _ = outbox.with(|sent| sent.insert(receipt));
                 services.queue::<String>("receipts").workers(2, send);
                 let routes = app(&services, services.sessions().ids_from(place.runtime()));
-                Ok(process.join(Web { routes, store: services.store().clone() }))
+                Ok(process.join(Web { routes }))
             }
         });
         sim.lasting(30 * SECOND);
-        must_recover_beside(sim, |web| web.store.clone());
         let orders = accepted.clone();
         let total = total.clone();
         sim.workload(async move |run| {
