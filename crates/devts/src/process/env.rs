@@ -74,7 +74,7 @@ impl StdError for EnvError {
 ///
 /// # Errors
 ///
-/// Fails if the value is not UTF-8, or is such a path and cannot be expanded.
+/// Fails if the value is not UTF-8, or is such a path and cannot be expanded or ends in a comment.
 pub fn variable(name: &str) -> Result<Option<String>, EnvError> {
     Variables::of_process().get(name)
 }
@@ -119,7 +119,9 @@ impl Variables {
             Ok(None)
         } else if [DATA, KEY_FILE].contains(&name) || CERTIFICATE_FILES.contains(&name) {
             let home = ["HOME", "USERPROFILE"].into_iter().find_map(|name| self.get(name).ok()?);
-            shell_path::expand(name, value, home).map(Some).map_err(|problem| EnvError::new(name, problem))
+            let path = shell_path::expand(name, value, home);
+            let path = path.and_then(|path| shell_path::refuse_comment(name, path));
+            path.map(Some).map_err(|problem| EnvError::new(name, problem))
         } else {
             Ok(Some(value.into()))
         }

@@ -8,21 +8,17 @@ use std::path::{Path, is_separator};
 /// volume that was meant.
 pub(super) fn expand(variable: &str, path: &str, home: Option<String>) -> Result<String, String> {
     let has_variable = has_posix_variable(path) || has_windows_variable(path);
-    let has_comment = has_comment(path);
-    if !path.starts_with('~') && !has_variable && !has_comment {
+    if !path.starts_with('~') && !has_variable {
         return Ok(path.into());
     }
     // Earlier releases took such a path literally, and any other path would be an empty disk.
     if let Ok(literal) = Path::new(path).canonicalize() {
         log::warn!(
             target: "devts",
-            "{variable} is {path:?}, and is taken literally because {} exists: set it to an absolute path",
+            "{variable} is {path:?}, and is not expanded because {} exists: set it to an absolute path",
             literal.display()
         );
         return Ok(path.into());
-    }
-    if has_comment {
-        return Err(format!("is {path:?}, which ends in a comment: move the comment to a line of its own"));
     }
     let below_home = path.strip_prefix('~').filter(|rest| rest.is_empty() || rest.starts_with(is_separator));
     match (below_home.filter(|_| !has_variable), home) {
@@ -32,11 +28,24 @@ pub(super) fn expand(variable: &str, path: &str, home: Option<String>) -> Result
     }
 }
 
-/// A number sign before a digit is more likely part of a name, as in `disk #2`.
-fn has_comment(path: &str) -> bool {
-    path.match_indices('#').any(|(at, _)| {
-        path[..at].ends_with([' ', '\t']) && !path[at + 1..].starts_with(|c: char| c.is_ascii_digit())
-    })
+/// Refuses a path that ends in a comment, which the environment files of Docker and systemd leave in the
+/// value.
+///
+/// Only a `#` that stands alone starts a comment, because names such as `disk #2` are ordinary.
+pub(super) fn refuse_comment(variable: &str, path: String) -> Result<String, String> {
+    if !path.split([' ', '\t']).skip(1).any(|word| word == "#") {
+        return Ok(path);
+    }
+    if !Path::new(&path).exists() {
+        return Err(format!("is {path:?}, which ends in a comment: move the comment to a line of its own"));
+    }
+    // Earlier releases created such a directory, and any other path would be an empty disk.
+    log::warn!(
+        target: "devts",
+        "{variable} is {path:?}, so the comment is part of the name: stop this instance and move the data \
+         before you remove the comment"
+    );
+    Ok(path)
 }
 
 fn has_posix_variable(path: &str) -> bool {

@@ -242,7 +242,7 @@ fn data_in_a_directory_named_tilde_stays_in_use() {
     site.process.kill();
 
     let site = start("~/shop");
-    site.process.wait_log("is taken literally because");
+    site.process.wait_log("is not expanded because");
     wait_for(&site, "/unique/ada", 200, "Lovelace");
 }
 

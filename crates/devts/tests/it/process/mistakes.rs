@@ -87,11 +87,12 @@ fn path_that_needs_a_shell_is_an_error() {
 /// `docker run --env-file` and systemd take the rest of the line as the value.
 #[test]
 fn comment_after_a_path_is_an_error() {
-    for value in ["/srv/shop   # on the volume", "/srv/shop\t#volume", "\"/srv/shop\" # volume", "~/shop #"] {
+    for value in ["/srv/shop   # on the volume", "/srv/shop\t# volume", "\"/srv/shop\" # volume", "~/shop #"]
+    {
         let error = error_of(&[("HOME", "/home/ada"), ("DEVTS_DATA", value)]);
         assert!(error.starts_with("DEVTS_DATA") && error.contains("a line of its own"), "{error}");
     }
-    for path in ["/srv/disk #2/shop", "/srv/c#/shop", "/srv/#shop"] {
+    for path in ["/srv/disk #2/shop", "/srv/c#/shop", "/srv/team #ops/shop"] {
         let process = Process::from_vars([("DEVTS_DATA", path)]).unwrap();
         assert_eq!(process.data_dir().unwrap(), Path::new(path));
     }
@@ -102,6 +103,9 @@ fn existing_directory_keeps_a_name_that_looks_like_a_comment() {
     let directory = devts_harness::Directory::new("comment");
     let path = directory.path().join("shop # on the volume");
     std::fs::create_dir(&path).unwrap();
-    let process = Process::from_vars([("DEVTS_DATA", path.as_os_str())]).unwrap();
-    assert_eq!(process.data_dir().unwrap(), path);
+    let home = directory.path().to_str().unwrap();
+    for value in [path.to_str().unwrap(), "~/shop # on the volume"] {
+        let process = Process::from_vars([("HOME", home), ("DEVTS_DATA", value)]).unwrap();
+        assert_eq!(process.data_dir().unwrap(), path);
+    }
 }
