@@ -8,6 +8,7 @@ use devts::NodeId;
 use devts::codecs::Named;
 use devts::errors::RequestError;
 use devts::remote::KnownNode;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -38,7 +39,8 @@ impl Event {
 /// Emit an event to all nodes
 ///
 /// The event must be declared with `codec = "cbor"`. Nodes that have no handler for this name and version
-/// ignore it. The command fails if no node has a handler, or warns if one that does not respond might.
+/// ignore it. The command fails if no node has a handler. If a node does not respond and no other node has a
+/// handler, the command warns and emits the event anyway.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Emit {
     #[command(flatten)]
@@ -68,9 +70,13 @@ impl Emit {
 async fn find_handler(guest: &Guest, name: &str, version: u16) -> Result<(), Failure> {
     let mut others = BTreeSet::new();
     let mut unresponsive = Vec::new();
-    for member in guest.view().iter().filter(|member| member.id != guest.id()) {
-        let Ok(events) = guest.events_of(member.id).await else {
-            unresponsive.push(guest.name(member.id));
+    let view = guest.view();
+    let members = view.iter().map(|member| member.id).filter(|id| *id != guest.id());
+    let mut responses: FuturesUnordered<_> =
+        members.map(async |id| (id, guest.events_of(id).await)).collect();
+    while let Some((id, response)) = responses.next().await {
+        let Ok(events) = response else {
+            unresponsive.push(guest.name(id));
             continue;
         };
         if events.iter().any(|event| event.takes_cbor(name, version)) {
@@ -87,13 +93,13 @@ async fn find_handler(guest: &Guest, name: &str, version: u16) -> Result<(), Fai
     });
     let known: Vec<String> = known.collect();
     let suffix = if known.is_empty() { String::new() } else { format!("; found {}", known.join(" and ")) };
-    let problem = format!("no node handles event `{name}` version {version} in CBOR{suffix}");
+    let event = format!("event `{name}` version {version} in CBOR{suffix}");
     if unresponsive.is_empty() {
-        return Err(Failure::other(problem));
+        return Err(Failure::other(format!("no node handles {event}")));
     }
+    let unresponsive = unresponsive.join(", ");
     note(format!(
-        "warning: {problem}. Emitting it anyway, because {} did not respond",
-        unresponsive.join(", ")
+        "warning: no responding node handles {event}. Emitting it anyway, because {unresponsive} did not respond"
     ));
     Ok(())
 }
