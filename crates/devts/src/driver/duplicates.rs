@@ -73,8 +73,8 @@ impl Driver {
     fn copy_hint(&self) -> &'static str {
         match self.core.log {
             Some(_) => {
-                ". The id is stored in the data directory: if one directory is a copy of the other, start that \
-                 node with an empty directory"
+                ". The id is stored in the data directory: if one directory is a copy of the other, keep the \
+                 original, and start the node of the copy with an empty directory"
             }
             None => "",
         }

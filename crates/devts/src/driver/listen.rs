@@ -79,7 +79,8 @@ fn warn_if_unreachable(advertised: SocketAddr, bound: SocketAddr) {
         (false, true) => log::warn!(
             target: "devts",
             "advertising {advertised} but listening on {bound}, which other machines cannot reach: bind \
-             0.0.0.0:{} unless a proxy forwards the connections",
+             {}:{} unless a proxy forwards the connections",
+            if advertised.is_ipv4() { "0.0.0.0" } else { "[::]" },
             bound.port()
         ),
         _ => {}

@@ -148,6 +148,7 @@ fn outcome(config: &RunConfig, world: &World) -> Outcome {
 }
 
 fn invalid_test(config: &RunConfig, world: &World, text: String) -> RunResult {
+    world.drop_tasks();
     RunResult {
         outcome: outcome(config, world),
         broken: Some((Duration::ZERO, Broken::Test { text })),
