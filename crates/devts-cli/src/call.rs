@@ -76,7 +76,7 @@ async fn find_handler(guest: &Guest, name: &str, version: u16) -> Result<(), Fai
         members.map(async |id| (id, guest.events_of(id).await)).collect();
     while let Some((id, response)) = responses.next().await {
         let Ok(events) = response else {
-            unresponsive.push(guest.name(id));
+            unresponsive.push(guest.name(id).to_string());
             continue;
         };
         if events.iter().any(|event| event.takes_cbor(name, version)) {
