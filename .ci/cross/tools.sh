@@ -23,8 +23,18 @@ install_for_windows() {
     install_target x86_64-pc-windows-gnu &&
     { [ -d "$WINEPREFIX" ] || { mkdir -p "$tools" && wineboot --init; }; } || return
   local random=$WINEPREFIX/drive_c/windows/system32/bcryptprimitives.dll
-  [ -e "$random" ] || x86_64-w64-mingw32-gcc -shared .ci/cross/random.c -o "$random"
+  [ -e "$random" ] || x86_64-w64-mingw32-gcc -shared .ci/cross/random.c -o "$random" || return
+  start_wine
 }
+
+# Wine's server normally exits after its last program, and a program that starts at that moment loses its connection.
+# This one stays for an hour. `wineboot` starts Wine's services now, or they would keep the output pipe of a test open.
+start_wine() {
+  stop_wine
+  wineserver -p3600 </dev/null &>/dev/null && wineboot </dev/null &>/dev/null
+}
+
+stop_wine() { if [ -d "$WINEPREFIX" ]; then wineserver -k || true; fi; }
 
 install_for_arm() {
   debian aarch64-linux-gnu-gcc gcc-aarch64-linux-gnu libc6-dev-arm64-cross &&
