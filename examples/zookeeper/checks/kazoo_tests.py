@@ -16,6 +16,8 @@ LEFT_OUT = {
     "reconfig": ["TestReconfig"],
     "read-only mode": ["TestReadOnlyMode"],
 }
+# This class checks kazoo's own CI. Elsewhere it reports a skip, and `.ci/release` must skip nothing.
+FOR_THE_CI_OF_KAZOO = "TestBuildEnvironment"
 
 
 class ManagedInstance:
@@ -57,7 +59,8 @@ def check(cluster: Cluster, directory: pathlib.Path) -> None:
     harness.get_global_cluster = lambda: managed
     os.environ.pop("CI", None)  # or the tests expect further variables
     logging.lastResort = logging.NullHandler()  # for the clients that the tests leave running
-    selection = " and ".join(f"not {name}" for names in LEFT_OUT.values() for name in names)
+    deselected = [name for names in LEFT_OUT.values() for name in names] + [FOR_THE_CI_OF_KAZOO]
+    selection = " and ".join(f"not {name}" for name in deselected)
     tests = pathlib.Path(kazoo.__file__).parent / "tests"
     options = ["--quiet", "-rsf", "--disable-warnings", "--timeout=120", f"--rootdir={directory}", "-k", selection]
     assert pytest.main([str(tests), *options]) == 0
