@@ -60,6 +60,8 @@ extern crate alloc;
 pub mod call;
 pub mod checksum;
 pub mod claim;
+#[doc(hidden)]
+pub mod cluster_record;
 pub mod codec;
 mod compat;
 pub mod config;

@@ -60,7 +60,7 @@ impl Engine {
             // arrived.
             return handshake::refuse(&mut self.env, id, Refusal::Unsteady);
         }
-        if self.join.refuse_by_admission_rule(&mut self.env, id, &claim) {
+        if self.join.refuse_by_admission_rule(&mut self.env, id, &claim) || !self.adopt_record(id) {
             return;
         }
         let Some(link) = self.env.links.get(&id) else { return };

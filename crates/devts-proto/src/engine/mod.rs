@@ -19,12 +19,14 @@ mod links;
 mod members;
 mod output;
 mod receive;
+mod record;
 mod relay;
 mod relayed_shapes;
 mod restore;
 mod rpc;
 mod stats;
 mod transmit;
+mod upgrade;
 mod welcome;
 
 pub use crate::claim::RunMark;
@@ -51,6 +53,7 @@ use join::identity::AdmissionHook;
 use relay::Relay;
 use relayed_shapes::RelayedShapes;
 use rpc::Rpc;
+use upgrade::Agreement;
 
 /// The identity that a node advertises when it starts.
 #[derive(Clone, Debug)]
@@ -90,6 +93,7 @@ pub struct Engine {
     rpc: Rpc,
     relay: Relay,
     relayed_shapes: RelayedShapes,
+    agreement: Agreement,
 }
 
 impl Engine {
@@ -114,6 +118,7 @@ impl Engine {
             rpc: Rpc::default(),
             relay: Relay::default(),
             relayed_shapes: RelayedShapes::default(),
+            agreement: Agreement::default(),
         }
     }
 

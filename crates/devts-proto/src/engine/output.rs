@@ -72,6 +72,9 @@ pub enum Output {
     /// This node's incarnation number has reached its maximum, so it can no longer refute accusations until
     /// it restarts.
     Exhausted,
+    /// [`Engine::cluster_record`](super::Engine::cluster_record) has changed. Not part of the public API.
+    #[doc(hidden)]
+    ClusterRecord,
     /// The view has changed.
     Member(Box<MemberChange>),
     /// Entries of the type table of `origin`, starting at index `first`. They precede all events and calls

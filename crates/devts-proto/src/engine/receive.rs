@@ -83,7 +83,9 @@ impl Engine {
             return;
         }
         match frame {
-            Frame::Hello(hello) if phase == Phase::Handshake => self.on_hello(id, *hello),
+            Frame::Hello(hello) if phase == Phase::Handshake && link.hello.is_none() => {
+                self.on_hello_frame(id, hello)
+            }
             Frame::Hello(_) => self.env.close_misbehaving(id, "sent a second Hello"),
             // A refusal can abort a join or stop this node, so it is not accepted from an unidentified
             // dialler, which might belong to another cluster.
@@ -93,7 +95,7 @@ impl Engine {
             Frame::Refuse { reason, min_version, max_version, text, at } => {
                 self.on_refuse(id, reason, (min_version, max_version), text, at);
             }
-            Frame::Skipped(_) => on_hint(&mut self.env, &mut self.events, &mut self.join, id),
+            Frame::Skipped(_) => self.on_skipped(id),
             Frame::Members(claims) => self.on_members(id, claims),
             Frame::Resume { down, generation, peer_generation, received } => {
                 self.admitted_by_peer(id);
@@ -102,6 +104,16 @@ impl Engine {
             }
             frame if link.is_active() => self.on_active(id, frame),
             _ => self.env.close_misbehaving(id, "sent a frame before the handshake was complete"),
+        }
+    }
+
+    /// Handles the hint that the link's decoder has just read.
+    fn on_skipped(&mut self, id: LinkId) {
+        let link = self.env.links.get_mut(&id).expect("the link that delivered the frame is still open");
+        match link.decoder.take_hint() {
+            Some(Hint::ClusterId(peer)) => self.on_cluster_id(id, peer),
+            Some(Hint::Kinds(kinds)) if link.peer().is_some() => self.on_kinds(id, kinds),
+            hint => on_hint(&mut self.env, &mut self.events, &mut self.join, id, hint),
         }
     }
 
@@ -237,10 +249,9 @@ impl Engine {
     }
 }
 
-/// Handles the hint that the link's decoder has just read.
-fn on_hint(env: &mut Env, events: &mut EventDelivery, join: &mut Join, id: LinkId) {
-    let link = env.links.get_mut(&id).expect("the link that delivered the frame is still open");
-    let hint = link.decoder.take_hint();
+/// Handles a hint that does not concern the cluster record.
+fn on_hint(env: &mut Env, events: &mut EventDelivery, join: &mut Join, id: LinkId, hint: Option<Hint>) {
+    let link = &env.links[&id];
     // During the handshake, accept only padding and the info schema that precedes the peer's own membership
     // claim.
     let may_be_early = |hint: &Hint| match hint {
@@ -254,6 +265,7 @@ fn on_hint(env: &mut Env, events: &mut EventDelivery, join: &mut Join, id: LinkI
     };
     match hint {
         Hint::Padding { .. } => {}
+        Hint::ClusterId(_) | Hint::Kinds(_) => unreachable!("`on_skipped` handles these"),
         Hint::DialledBack { address, result } => join.on_dialled_back(env, id, address, result),
         Hint::Info { of, info, shape } => infos::learn(env, of, info, shape),
         Hint::SeenAt { node, address } => paths::dial_observed_address(env, node, address),

@@ -94,6 +94,8 @@ types! {
     Skip = 0xCC,
     Predecessor = 0xCD,
     Emitters = 0xCE,
+    ClusterId = 0xCF,
+    Kinds = 0xD0,
 }
 
 /// One protocol message on a link. Event and call payloads share the memory of the received bytes.

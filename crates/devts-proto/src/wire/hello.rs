@@ -58,6 +58,8 @@ pub(crate) const OVERDRAFT: u64 = 512;
 /// Bit of [`Hello::features`]: the sender understands the messages that cancel a request, and those about
 /// the requests of a quorum. Every node does, so the bit is set only because 0.1.5 reads it.
 pub(crate) const INTERESTS: u64 = 1024;
+/// Bit of [`Hello::features`]: the next frame has the id of the sender's cluster. 0.1.6 does not set it.
+pub(crate) const CLUSTER_ID: u64 = 2048;
 
 /// The handshake message of one end of a link.
 ///

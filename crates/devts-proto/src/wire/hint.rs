@@ -9,6 +9,7 @@ use super::encode::put_frame;
 use super::frame::HintTag;
 use super::{lists, parts};
 use crate::checksum::Checksum;
+use crate::cluster_record::{ClusterId, Kind, put_kinds, read_kinds};
 use crate::codec::{Reader, put_bytes, put_varint};
 use crate::config::{MAX_INFO_SHAPE, MAX_NAME, MAX_SHAPE};
 use crate::emitter::Emitter;
@@ -71,6 +72,13 @@ pub enum Hint {
     /// frame.
     #[doc(hidden)]
     Emitters(Vec<Emitter>),
+    /// The id of the sender's cluster. It follows each [`Hello`](super::Hello), and each list of kinds.
+    #[doc(hidden)]
+    ClusterId(ClusterId),
+    /// Entries of the sender's cluster record, which take effect with the next id. The list must fit into one
+    /// frame.
+    #[doc(hidden)]
+    Kinds(Vec<Kind>),
 }
 
 /// The result of dialling a node at its advertised address.
@@ -141,6 +149,8 @@ impl Hint {
             Hint::Emitters(emitters) => {
                 put_frame(checksum, out, HintTag::Emitters, |out| Emitter::put_list(out, emitters));
             }
+            Hint::ClusterId(id) => put_frame(checksum, out, HintTag::ClusterId, |out| id.put(out)),
+            Hint::Kinds(kinds) => put_frame(checksum, out, HintTag::Kinds, |out| put_kinds(out, kinds)),
         }
     }
 
@@ -178,6 +188,8 @@ impl Hint {
                 Hint::Predecessor { origin, last }
             }
             HintTag::Emitters => Hint::Emitters(Emitter::read_list(&mut reader).ok()?),
+            HintTag::ClusterId => Hint::ClusterId(ClusterId::read(&mut reader).ok()?),
+            HintTag::Kinds => Hint::Kinds(read_kinds(&mut reader).ok()?),
         };
         reader.end().ok().map(|()| hint)
     }

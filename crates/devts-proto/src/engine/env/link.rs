@@ -5,6 +5,7 @@ use super::forward_queue::ForwardQueue;
 use super::receivers::Subtree;
 use crate::checksum::Checksum;
 use crate::claim::Vector;
+use crate::cluster_record::{ClusterId, Kind};
 use crate::engine::Output;
 use crate::history::Cursor;
 use crate::id::{Life, LinkId, NodeId};
@@ -12,7 +13,8 @@ use crate::member::RELAXED_FACTOR;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::table::Table;
 use crate::time::Instant;
-use crate::wire::{Decoder, Frame, Hint};
+use crate::wire::{Decoder, Frame, Hello, Hint};
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -96,6 +98,12 @@ pub(crate) struct Link {
     pub(crate) sent_hello_as_joiner: bool,
     /// The feature bits in the peer's `Hello`.
     pub(crate) features: u64,
+    /// The peer's `Hello`, while the id of its cluster has yet to arrive.
+    pub(crate) hello: Option<Box<Hello>>,
+    /// The last cluster id that the peer has sent. `None` for a peer of 0.1.6.
+    pub(crate) cluster: Option<ClusterId>,
+    /// Entries of the peer's cluster record that have not been merged yet.
+    pub(crate) kinds: Vec<Kind>,
     /// The names in the peer's verified certificate, if any.
     pub(crate) certificate_names: Vec<String>,
     pub(crate) decoder: Decoder,
@@ -271,6 +279,9 @@ impl Link {
             is_guest: false,
             sent_hello_as_joiner: false,
             features: 0,
+            hello: None,
+            cluster: None,
+            kinds: Vec::new(),
             certificate_names: Vec::new(),
             decoder: Decoder::new(checksum),
             control: Vec::new(),

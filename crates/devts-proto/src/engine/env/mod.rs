@@ -14,6 +14,7 @@ pub(super) mod neighbours;
 pub(super) mod peer;
 mod peers;
 pub(super) mod receivers;
+mod record;
 
 use super::{ChangeKind, CloseReason, Counters, MemberChange, Output, Stage, Target};
 use crate::claim::Claim;
@@ -36,6 +37,7 @@ use link::{DialPurpose, Link, Phase};
 use neighbours::Neighbours;
 use peer::Peer;
 use peers::Peers;
+use record::OwnRecord;
 
 /// The state that is passed to every component of the engine.
 #[derive(Debug)]
@@ -47,6 +49,7 @@ pub(super) struct Env {
     pub(super) stage: Stage,
     /// The membership table and the view.
     pub(super) members: Members,
+    pub(super) cluster: OwnRecord,
     pub(super) neighbours: Neighbours,
     pub(super) links: Table<LinkId, Link>,
     pub(super) peers: Peers,
@@ -91,6 +94,7 @@ impl Env {
             now,
             stage: Stage::Idle,
             members: Members::new(me, config.max_members),
+            cluster: OwnRecord::new(Rng::new(!seed).next_u64()),
             neighbours: Neighbours::new(),
             links: Table::default(),
             peers: Peers::default(),

@@ -10,15 +10,16 @@
 //!
 //! [`Config::expect`]: crate::config::Config::expect
 
-use super::{Join, SeedStatus, handshake};
+use super::{Join, handshake};
 use crate::claim::GUEST;
+use crate::cluster_record::IdState;
 use crate::engine::env::Env;
 use crate::engine::env::link::{DialPurpose, Link};
 use crate::engine::{CloseReason, Output, Refusal, Stage, Target};
 use crate::id::{Life, LinkId, NodeId};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
-use crate::wire::{FOUNDS_BY_MAJORITY, Frame, Hello, SEES_MAJORITY, VOTE};
+use crate::wire::{FOUNDS_BY_MAJORITY, Hello, SEES_MAJORITY, VOTE};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -99,6 +100,14 @@ impl Join {
         let sees_majority = is_majority(env, self.founding.joiners.len());
         let before = core::mem::replace(&mut self.founding.sees_majority, sees_majority);
         self.add_resolved_addresses_as_seeds(env);
+        // A node that is a majority by itself would found a cluster of its own beside the wrong seed address.
+        if self.founding.joiners.is_empty()
+            && sees_majority
+            && self.seeds_are_tried(env)
+            && let Some(report) = self.unusable_seed()
+        {
+            return env.out.push_back(report);
+        }
         let life = env.own_life();
         let address = env.members.me().address;
         // A single instance without seed addresses has no other candidate to wait for.
@@ -121,11 +130,10 @@ impl Join {
         let is_due = self.founding.alone_at.is_some_and(|at| env.now >= at);
         let awaits_founder =
             self.founding.voted_for.is_some_and(|(life, until)| life != env.own_life() && env.now < until);
-        let has_unusable_seed = self.seeds.iter().any(|seed| matches!(seed.status, SeedStatus::Unusable(_)));
         if is_due
             && founds_by_majority(env)
             && !awaits_founder
-            && !has_unusable_seed
+            && self.unusable_seed().is_none()
             && self.seeds_are_tried(env)
         {
             found(env);
@@ -235,7 +243,7 @@ impl Join {
             self.founding.voted_for = Some((hello.life, now + VOTE_LEASE));
             let mut answer = self.own_hello(env, Some(hello.life.node), 0, 0);
             answer.features |= VOTE;
-            env.send_frame(id, &Frame::Hello(answer.into()));
+            env.send_hello(id, answer);
             return env.close(id, CloseReason::Unused);
         }
         handshake::refuse(env, id, Refusal::Leaving);
@@ -272,6 +280,7 @@ impl Join {
 /// Makes this node the first member of a new cluster.
 pub(super) fn found(env: &mut Env) {
     env.stage = Stage::Member;
+    env.advance_record(IdState::Draft, Vec::new());
     env.out.push_back(Output::Joined { donors: Vec::new() });
 }
 

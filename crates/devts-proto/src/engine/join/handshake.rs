@@ -1,7 +1,7 @@
 //! The link handshake: `Hello`, refusals, tie-breaking between duplicate links, and session resumption.
 
 use super::duplicate_id::make_lookup_hello;
-use super::{Join, NOTICE_INTERVAL, cluster_name, dial_back, duplicate_id};
+use super::{Join, NOTICE_INTERVAL, dial_back, duplicate_id, other_cluster};
 use crate::claim::GUEST;
 use crate::engine::env::link::{ConnectionId, DialPurpose, Link, Phase};
 use crate::engine::env::peer::Peer;
@@ -10,7 +10,7 @@ use crate::engine::rpc::Rpc;
 use crate::engine::{CloseReason, Output, Refusal, Stage, Undeliverable, rpc};
 use crate::id::{Life, LinkId, NodeId};
 use crate::session::{Resume, Resumed};
-use crate::wire::{ENCRYPTED, Frame, Hello, MAX_VERSION, MIN_VERSION, OVERDRAFT, VOTE};
+use crate::wire::{CLUSTER_ID, ENCRYPTED, Frame, Hello, MAX_VERSION, MIN_VERSION, OVERDRAFT, VOTE};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -51,7 +51,7 @@ impl Join {
         open.connection = Some((life, dial));
         open.replaces = hello.last_link;
         open.sent_hello_as_joiner = hello.joining;
-        env.send_frame(link, &Frame::Hello(hello.into()));
+        env.send_hello(link, hello);
     }
 
     pub(crate) fn own_hello(
@@ -65,7 +65,7 @@ impl Join {
         Hello {
             min_version: MIN_VERSION,
             max_version: MAX_VERSION,
-            features: self.features(env) | self.founding_features(env),
+            features: self.features(env) | self.founding_features(env) | CLUSTER_ID,
             life: me.life,
             incarnation: me.incarnation,
             revision: me.revision,
@@ -90,12 +90,12 @@ impl Join {
         hello: &Hello,
         dialled: bool,
     ) -> bool {
-        let same_cluster = !cluster_name::is_of_other_cluster(env, hello);
+        let same_cluster = !other_cluster::is_of_other_cluster(env, id, hello);
         if dial_back::on_dial_back_response(env, id, same_cluster.then_some(hello.life.node)) {
             return true;
         }
         if !same_cluster {
-            self.refuse_other_cluster(env, id);
+            self.refuse_other_cluster(env, id, hello);
             return true;
         }
         if self.on_vote_response(env, id, hello) {
@@ -131,7 +131,11 @@ impl Join {
             link.replaces = hello.last_link;
             let mut answer = self.own_hello(env, Some(hello.life.node), 0, highest);
             answer.features |= duplicate_id::id_is_free_feature(env, hello.life);
-            env.send_frame(id, &Frame::Hello(answer.into()));
+            env.send_hello(id, answer);
+        }
+        let link = env.links.get_mut(&id).expect("the entry was looked up above");
+        if link.cluster.is_some() {
+            link.push_record(env.cluster.record.id, &env.cluster.record.entries());
         }
         debug_assert!(env.links[&id].connection.is_some_and(|(by, _)| by == hello.life || by == life));
         // Send the membership claim even to a joiner whose boot number is too low. That node may have joined

@@ -1,8 +1,8 @@
 //! Admission control: checks a peer's node id against its certificate, and applies the user's admission rule.
 
 use super::Join;
-use super::cluster_name::is_of_other_cluster;
 use super::handshake::refuse_with_text;
+use super::other_cluster::is_of_other_cluster;
 use crate::claim::Claim;
 use crate::engine::env::Env;
 use crate::engine::env::link::Link;
@@ -49,7 +49,7 @@ impl Join {
         let bound = env.links.get(&id).map(|link| bound_ids(&link.certificate_names)).unwrap_or_default();
         let node = hello.life.node;
         let is_covered = bound.iter().flatten().any(|bound| covers(*bound, node));
-        if bound.is_empty() || is_covered || is_of_other_cluster(env, hello) {
+        if bound.is_empty() || is_covered || is_of_other_cluster(env, id, hello) {
             return false;
         }
         let bound = bound.iter().map(|id| id.map_or("without a valid id".into(), |id| id.to_string()));

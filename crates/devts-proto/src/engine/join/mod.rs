@@ -7,12 +7,12 @@
 //! event positions and the possible snapshot donors. The engine's `welcome` module applies it and completes
 //! the join.
 
-pub(super) mod cluster_name;
 pub(super) mod dial_back;
 pub(super) mod duplicate_id;
 pub(super) mod founding;
 pub(super) mod handshake;
 pub(super) mod identity;
+pub(super) mod other_cluster;
 
 use super::env::Env;
 use super::env::link::{DialPurpose, Link, Phase};
@@ -422,13 +422,28 @@ impl Join {
         if must_join && self.seeds.iter().any(|seed| matches!(seed.status, SeedStatus::NoResponse)) {
             return;
         }
-        let report =
-            |seed: &Seed| if let SeedStatus::Unusable(why) = &seed.status { Some(why.clone()) } else { None };
-        if let Some(report) = self.seeds.iter().find_map(report) {
+        if let Some(report) = self.unusable_seed() {
             env.out.push_back(report);
         } else if !must_join {
             founding::found(env);
         }
+    }
+
+    /// Returns the report about a seed address that cannot be used to join.
+    fn unusable_seed(&self) -> Option<Output> {
+        self.seeds.iter().find_map(|seed| match &seed.status {
+            SeedStatus::Unusable(report) => Some(report.clone()),
+            _ => None,
+        })
+    }
+
+    /// Returns whether each of the user's seed addresses leads to this node or to a member.
+    pub(super) fn are_seeds_linked(&self, env: &Env) -> bool {
+        self.seeds.iter().enumerate().all(|(index, seed)| {
+            matches!(seed.to, Target::Address(_))
+                || matches!(seed.status, SeedStatus::Linked)
+                || self.seed_leads_to_member(env, index)
+        })
     }
 
     /// Closes all links that introduced this node with its old boot number, and redials the seeds.

@@ -1,7 +1,8 @@
-//! Prevents clusters with different names from merging, whichever address a node dials.
+//! Prevents clusters with different names or ids from merging, whichever address a node dials.
 
 use super::handshake::send_refusal;
 use super::{Join, SeedStatus};
+use crate::claim::GUEST;
 use crate::engine::env::Env;
 use crate::engine::env::link::DialPurpose;
 use crate::engine::{CloseReason, Output, Refusal};
@@ -10,11 +11,25 @@ use crate::wire::{Hello, RequiredCredential, cluster_hash};
 use alloc::format;
 use alloc::string::String;
 
+/// Starts the description of a cluster that differs only in its id.
+const OTHER_ID: &str = "another cluster, which has the id";
+
 impl Join {
     /// Refuses a peer from another cluster, and includes this cluster's name in the refusal.
-    pub(crate) fn refuse_other_cluster(&mut self, env: &mut Env, id: LinkId) {
+    pub(crate) fn refuse_other_cluster(&mut self, env: &mut Env, id: LinkId, hello: &Hello) {
+        if !has_other_name(env, hello) {
+            return self.refuse_other_id(env, id);
+        }
         send_refusal(env, id, Refusal::NotThatNode, describe_own_cluster(env), None);
         self.close_link_to_other_cluster(env, id, "a cluster with another name, or with none");
+    }
+
+    /// Refuses a peer from a cluster with the same name, and includes this cluster's id in the refusal.
+    pub(crate) fn refuse_other_id(&mut self, env: &mut Env, id: LinkId) {
+        send_refusal(env, id, Refusal::NotThatNode, format!("{OTHER_ID} {}", env.cluster.record.id), None);
+        let peer = env.links.get(&id).and_then(|link| link.cluster);
+        let other = peer.map_or("a cluster of devts 0.1".into(), |peer| format!("{OTHER_ID} {peer}"));
+        self.close_link_to_other_cluster(env, id, &other);
     }
 
     /// Closes a link to another cluster.
@@ -46,18 +61,28 @@ impl Join {
     }
 }
 
-/// Returns whether the peer's cluster name differs from this node's. An empty name matches only an empty
-/// name.
-pub(crate) fn is_of_other_cluster(env: &Env, hello: &Hello) -> bool {
+/// Returns whether the name or the id of the peer's cluster rules out that it is this node's.
+pub(crate) fn is_of_other_cluster(env: &Env, id: LinkId, hello: &Hello) -> bool {
+    let peer = env.links.get(&id).and_then(|link| link.cluster);
+    has_other_name(env, hello) || env.cluster.excludes(peer, hello.kind == GUEST)
+}
+
+/// An empty name matches only an empty name.
+fn has_other_name(env: &Env, hello: &Hello) -> bool {
     hello.cluster() != cluster_hash(&env.config.cluster)
 }
 
-/// Explains why this node cannot join the cluster described by `other`. That cluster either has another name
+/// Explains why this node cannot join the cluster described by `other`. That cluster has another name or id,
 /// or requires a key or certificates. The explanation quotes `other`, because the driver looks for a
 /// [`RequiredCredential`] in it.
 fn explain_mismatch(env: &Env, other: &str) -> String {
     match RequiredCredential::named_in(other) {
         Some(_) => format!("it belongs to {other}"),
+        None if other.starts_with(OTHER_ID) => format!(
+            "it belongs to {other}, and this node to the cluster with the id {}. Correct the seed addresses. To \
+             move this instance to that cluster instead, start it with an empty data directory",
+            env.cluster.record.id
+        ),
         None => format!("it belongs to {other}, and this node to {}", describe_own_cluster(env)),
     }
 }
