@@ -19,6 +19,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Once};
 use std::task::Waker;
 use std::time::Duration;
@@ -198,6 +199,12 @@ pub trait Transport: Send + Sync + Debug + 'static {
     fn local_ip(&self, peer: SocketAddr) -> io::Result<IpAddr> {
         let text = format!("this transport cannot find the local address that leads to {peer}");
         Err(io::Error::new(io::ErrorKind::Unsupported, text))
+    }
+    /// In a simulation, returns the flag that is set once a cluster on this network has stored data. Until
+    /// then, nodes need no `devts init`. Not part of the public API.
+    #[doc(hidden)]
+    fn has_simulated_cluster(&self) -> Option<Arc<AtomicBool>> {
+        None
     }
 }
 

@@ -12,8 +12,8 @@ use crate::trace::{Mode, Trace, What};
 use crate::world::Settings;
 use std::cell::Cell;
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -227,6 +227,8 @@ pub(crate) struct State {
     pub(crate) machines: Vec<MachineState>,
     pub(crate) net: Net,
     pub(crate) trace: Trace,
+    /// Set by the nodes once a cluster has stored data. A later cluster has to be created explicitly.
+    pub(crate) has_cluster: Arc<AtomicBool>,
     /// The machine and message of each task panic.
     pub(crate) panics: Vec<(Option<usize>, String)>,
     /// Wakers to wake once the lock is released.
@@ -246,6 +248,7 @@ impl State {
             machines: Vec::new(),
             net: Net::default(),
             trace: Trace::new(mode),
+            has_cluster: Arc::default(),
             panics: Vec::new(),
             woken: Vec::new(),
             wakers_to_drop: Vec::new(),

@@ -9,6 +9,7 @@ pub use crate::remote::download::Download;
 pub use crate::remote::lead::LeadRequest;
 pub use crate::remote::machine::{MachineCallError, call_machine};
 pub use crate::remote::route::Effect;
+pub use crate::server::life_cycle::founding::ChooseImport;
 pub use crate::server::life_cycle::restore::replace::{Condition, Replace};
 pub use crate::server::life_cycle::restore::survey::{Survey, SurveyRequest};
 pub use crate::server::life_cycle::restore::upload::{CheckUpload, Upload};

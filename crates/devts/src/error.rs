@@ -159,6 +159,8 @@ impl From<Error> for anyhow::Error {
 
 // Messages that several error types share.
 
+pub(crate) const NO_DATA: &str = "the node has no data, and must not start empty: its cluster has not been \
+    created with `devts init`, or the data is missing. `Process::can_serve` and the log say what to do";
 pub(crate) const STOPPED: &str = "this node is stopping or has stopped: to continue, join again";
 pub(crate) const UNSYNCED: &str =
     "this node stopped before the events were confirmed as persisted; they may reappear after a restart";

@@ -396,6 +396,14 @@ pub mod __private {
     pub use devts_proto::wire::RequiredCredential;
     pub use serde::{Serialize, de::DeserializeOwned};
 
+    /// The cluster record, for stores, backups and the `devts` command.
+    pub mod founding {
+        pub use crate::api::founding::*;
+        pub use crate::message::record::Holding;
+        pub use crate::text::shell::quote;
+        pub use devts_proto::cluster_record::{ClusterId, ClusterRecord, IdState, KindState};
+    }
+
     pub mod health {
         pub use crate::api::readiness::{announced_state, has_stepped_aside, only_reports, until_unready};
         pub use crate::api::reply::reply_has_applied;

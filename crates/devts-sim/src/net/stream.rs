@@ -11,6 +11,7 @@ use std::io::{self, IoSlice};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::task::{Context, Poll};
 
 /// The transport of a simulated machine.
@@ -34,6 +35,10 @@ impl SimTransport {
 }
 
 impl Transport for SimTransport {
+    fn has_simulated_cluster(&self) -> Option<Arc<AtomicBool>> {
+        Some(self.machine.shared.with(|state| state.has_cluster.clone()))
+    }
+
     fn listen(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Listener>>> {
         let this = self.clone();
         Box::pin(async move {

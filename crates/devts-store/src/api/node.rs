@@ -117,8 +117,8 @@ impl Store {
     ///
     /// Keep the files in a directory of their own, next to that of the store. Unless a new store is restored
     /// from a backup, the files of one node become its initial state, and replace those of all other nodes.
-    /// Files that are [declared as an import](DiskMachine::is_import) win, and otherwise those with the
-    /// largest snapshot. To import a database, give one node a copy of it before the store's first start.
+    /// To import a database, give one node a copy of it before the store's first start, and
+    /// [declare it](DiskMachine::is_import).
     #[must_use]
     pub fn disk_machine<D: DiskMachine>(self, machine: D) -> Store<OnDisk<D>> {
         let mut store = self.with_machine_type();
@@ -255,5 +255,9 @@ impl<M: Machine> devts::Node for Store<M> {
 
     async fn stopping(&mut self, cx: &mut Context<Self>) {
         self.server().stop(cx).await;
+    }
+
+    fn __directory(&mut self) -> Option<Arc<dyn Disk>> {
+        Some(self.server().storage().1)
     }
 }

@@ -4,6 +4,7 @@ use super::handle::StoreHandle;
 use super::node::Store;
 use crate::error::StoreError;
 use crate::machine::Machine;
+use devts::__private::founding;
 use devts::NodeHandle;
 use std::time::Duration;
 
@@ -75,8 +76,8 @@ impl<M: Machine> StoreHandle<M> {
         self.client.disk_id().await
     }
 
-    /// Lets this node create an empty store although it has joined with
-    /// [`bootstrap(false)`](devts::Builder::bootstrap). This has no effect on a store that exists.
+    /// Lets this node create an empty store, and the cluster if necessary, as if it had joined with
+    /// [`bootstrap(true)`](devts::Builder::bootstrap). This has no effect on a store that is running.
     ///
     /// The permission ends once the node belongs to a store that has had a leader, and when the node stops.
     ///
@@ -88,6 +89,6 @@ impl<M: Machine> StoreHandle<M> {
     ///
     /// A cancelled call may or may not take effect.
     pub async fn allow_bootstrap(&self) -> Result<(), StoreError> {
-        Ok(self.node.with(|store, _| store.server().allow_bootstrap()).await?)
+        Ok(self.node.with(|_, cx| founding::request(cx)).await?)
     }
 }

@@ -134,7 +134,9 @@ impl Engine {
         let outcome = self.add_start_of_image(&mut files);
         self.has_records |= files.size > 0;
         match outcome {
-            Ok(()) if is_import => Ok(Ok(InitialFiles { digest: self.digest(activity)?, ..files })),
+            Ok(()) if is_import || (files.size > 0 && !is_in_use) => {
+                Ok(Ok(InitialFiles { digest: self.digest(activity)?, ..files }))
+            }
             Ok(()) => Ok(Ok(files)),
             Err(error) if files.size == 0 && !is_import && may_be_new(&error) => {
                 Ok(Err(Postponed(failed("snapshot")(error))))

@@ -186,11 +186,11 @@ pub trait DiskMachine: Send + 'static {
     /// A node asks when it starts with files that contain no command. Go by the data and not by the position,
     /// which an interrupted first start can leave behind. An error keeps the node from starting.
     ///
-    /// A store is founded from a declared import, whatever the size of the other nodes' files. If several
-    /// nodes declare one, the store compares them with
-    /// [`snapshot_to_compare`](DiskMachine::snapshot_to_compare), or else with `snapshot`. While they differ,
-    /// it does not start, unless only one of them may [bootstrap](devts::Builder::bootstrap). Without a
-    /// declaration, the files with the largest snapshot win, **even if they are outdated**.
+    /// A store is founded from a declared import, whatever the other nodes' files hold. It compares several
+    /// imports with [`snapshot_to_compare`](DiskMachine::snapshot_to_compare), or else with `snapshot`.
+    /// Without a declaration, it compares all files that have records. While they differ, it does not start.
+    /// `devts init --import` then chooses one instance's files. So does
+    /// [`bootstrap(true)`](devts::Builder::bootstrap) on a node with a declared import.
     fn is_import(&mut self) -> Result<bool> {
         Ok(false)
     }

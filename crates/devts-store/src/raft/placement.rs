@@ -15,6 +15,19 @@ pub(crate) struct Placement {
     initial_size: Option<u64>,
     initial_digest: u64,
     is_import: bool,
+    /// Set if the program or an operator has chosen this disk's files.
+    choice: Option<Claim>,
+}
+
+/// Why the files of a blank disk should become the initial state of a store, with the strongest reason first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Claim {
+    /// An operator has chosen them, with `devts init --import`.
+    Operator,
+    /// They are a declared import, and their node has `bootstrap(true)`.
+    Program,
+    /// The machine has declared them as a database to import.
+    Declared,
 }
 
 /// The files of a disk machine that contain no command, and so could become the initial state of a store.
@@ -22,16 +35,14 @@ pub(crate) struct Placement {
 pub(crate) struct InitialFiles {
     /// The approximate size of their image.
     pub(crate) size: u64,
-    /// Covers all records of an import. Of other files it covers only the first [`InitialFiles::MEASURED`]
-    /// bytes.
+    /// Covers all records.
     pub(crate) digest: u64,
     /// Whether the machine has declared them as a database to import.
     pub(crate) is_import: bool,
 }
 
 impl InitialFiles {
-    /// How much of a snapshot is read to measure it. That distinguishes a database from new files, and keeps
-    /// the start quick.
+    /// How much of a snapshot is read to measure it. The size of a larger one is estimated.
     pub(crate) const MEASURED: u64 = 4 << 20;
 }
 
@@ -49,6 +60,14 @@ impl Placement {
         let InitialFiles { digest, is_import, .. } = files.unwrap_or_default();
         let initial_size = files.map(|files| files.size);
         Placement { may_bootstrap, initial_size, initial_digest: digest, is_import, ..self }
+    }
+
+    pub(crate) fn claiming(self, claim: Option<Claim>) -> Placement {
+        Placement { choice: claim.filter(|claim| *claim != Claim::Declared), ..self }
+    }
+
+    pub(crate) fn claim(&self) -> Option<Claim> {
+        self.choice.or(self.is_import.then_some(Claim::Declared))
     }
 
     /// A node without such files counts as having empty ones.

@@ -1,17 +1,18 @@
 //! Chooses the id of a new disk. The lowest id founds a store, so the ids decide whose data it starts with.
 //!
 //! An id starts with the wall-clock time in seconds, and ends with 32 random bits. The time is lowered so
-//! that an empty founder does not replace data. It is 0 with a backup, and 1 or 2 with a declared import.
+//! that an empty founder does not replace data. It is 0 with a backup, and 1 or 2 with an import.
 //! With other files of a disk machine, it is moved back by an amount that grows with their size.
 
+use crate::raft::placement::Claim;
 use crate::storage::backup::MAX_DISK_ID;
 use crate::storage::record::DiskId;
 use std::time::Duration;
 
 const DAY: u64 = 24 * 3600;
-/// The times in the id of a disk with a declared import, whose node may bootstrap or not.
-const PERMITTED_IMPORT: u64 = 1;
-const FORBIDDEN_IMPORT: u64 = 2;
+/// The times in the id of a disk whose files have been chosen, and of one with any other declared import.
+const CHOSEN_IMPORT: u64 = 1;
+const IMPORT: u64 = 2;
 /// The lowest time of any other disk without a backup.
 const MIN_TIME: u64 = 3;
 /// How much older a disk counts for each doubling of the initial state. Even a difference of 1 % in size
@@ -33,7 +34,7 @@ impl InitialData {
     pub(crate) fn of<'a>(disks: impl IntoIterator<Item = &'a DiskId>) -> InitialData {
         match disks.into_iter().min().map(|disk| disk >> 32) {
             Some(0) => InitialData::Backup,
-            Some(PERMITTED_IMPORT | FORBIDDEN_IMPORT) => InitialData::Import,
+            Some(CHOSEN_IMPORT | IMPORT) => InitialData::Import,
             _ => InitialData::Undeclared,
         }
     }
@@ -63,16 +64,21 @@ impl NewDiskId {
     }
 
     pub(crate) fn with_backup(self) -> NewDiskId {
-        self.with_time(0)
+        self.within(0, MAX_DISK_ID)
     }
 
-    pub(crate) fn with_import(self, may_bootstrap: bool) -> NewDiskId {
-        self.with_time(if may_bootstrap { PERMITTED_IMPORT } else { FORBIDDEN_IMPORT })
+    pub(crate) fn with_import(self, claim: Claim) -> NewDiskId {
+        let half = MAX_DISK_ID >> 1;
+        match claim {
+            Claim::Operator => self.within(CHOSEN_IMPORT << 32, half),
+            Claim::Program => self.within(CHOSEN_IMPORT << 32 | (half + 1), half),
+            Claim::Declared => self.within(IMPORT << 32, MAX_DISK_ID),
+        }
     }
 
-    fn with_time(self, time: u64) -> NewDiskId {
-        let lowest = time << 32;
-        NewDiskId { id: lowest | self.id & MAX_DISK_ID, equivalent: (lowest, lowest | MAX_DISK_ID) }
+    /// Keeps the random bits in `mask`.
+    fn within(self, lowest: DiskId, mask: u64) -> NewDiskId {
+        NewDiskId { id: lowest | self.id & mask, equivalent: (lowest, lowest | mask) }
     }
 
     /// Returns whether a blank disk must give up `stored`, because that id does not reflect its present data.
@@ -94,8 +100,9 @@ mod tests {
     fn backup_comes_first_then_imports_then_larger_states_then_older_disks() {
         let disks = [
             at_hour(100, None).with_backup(),
-            at_hour(100, Some(1)).with_import(true),
-            at_hour(100, Some(1 << 50)).with_import(false),
+            at_hour(100, None).with_import(Claim::Operator),
+            at_hour(100, Some(1)).with_import(Claim::Program),
+            at_hour(100, Some(1 << 50)).with_import(Claim::Declared),
             at_hour(100, Some(u64::MAX)),
             at_hour(100, Some(1 << 50)),
             at_hour(100, Some(8_300)),
@@ -119,7 +126,9 @@ mod tests {
         assert!(unchanged.iter().all(|new| !new.replaces(stored)));
         assert!(changed.iter().all(|new| new.replaces(stored)));
 
-        let import = |hour, may_bootstrap| at_hour(hour, Some(8_200)).with_import(may_bootstrap);
+        let import = |hour, is_chosen| {
+            at_hour(hour, Some(8_200)).with_import(if is_chosen { Claim::Program } else { Claim::Declared })
+        };
         assert!(import(5, true).replaces(stored) && at_hour(5, Some(8_200)).replaces(import(5, true).id));
         assert!(
             import(5, false).replaces(import(5, true).id) && !import(90, true).replaces(import(5, true).id)

@@ -55,8 +55,8 @@ pub(super) struct Directory {
 pub(super) struct Common {
     pub(super) machine_type: MachineType,
     pub(super) directory: Directory,
-    /// Whether the program has overridden [`Builder::bootstrap`](devts::Builder::bootstrap) since the start.
-    pub(super) is_bootstrap_allowed: bool,
+    /// Whether an operator has chosen this node's files as the initial state of the store.
+    pub(super) is_import_chosen: bool,
 
     // The state machine, and what the program is waiting for. A disk error only delays these calls.
     pub(super) machine: RunningMachine,
@@ -102,7 +102,7 @@ impl Common {
         Common {
             machine_type,
             directory: Directory { path, neighbours: Vec::new(), disk, temporary },
-            is_bootstrap_allowed: false,
+            is_import_chosen: false,
             machine: RunningMachine::new(machine_type, scratch, triage),
             host: Host::in_memory(machine_type),
             reads: Reads::default(),

@@ -374,10 +374,11 @@ impl Cluster {
 
     /// Returns whether this node may create a new, empty store if it finds none.
     ///
-    /// This is `true` unless [`Builder::bootstrap`](crate::Builder::bootstrap) or `DEVTS_BOOTSTRAP=never`
-    /// forbids it, or the node may [start alone](crate::Builder::start_alone).
+    /// This is `true` if the cluster has been created and has never had data of this node's kind, or if
+    /// that has been requested. [`Builder::bootstrap`](crate::Builder::bootstrap) has the rules. The result
+    /// can change while the node runs.
     pub fn may_bootstrap(&self) -> bool {
-        self.core.joining.settings.may_bootstrap
+        self.core.may_found()
     }
 
     /// Returns whether this node may become a voter of its store. This is `true` unless

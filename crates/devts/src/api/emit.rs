@@ -67,6 +67,9 @@ pub enum EmitError<E> {
     },
     /// The node persists its state (see [`Builder::data`](crate::Builder::data)), and its disk is full.
     StorageFull(Unsent<E>),
+    /// The node is [waiting for its data](crate::Builder::bootstrap), and has not got it within the join
+    /// timeout.
+    NoData(Unsent<E>),
     /// The node is stopping or has stopped.
     Stopped(Unsent<E>),
     /// The event was accepted, but the node stopped before the fsync was confirmed (see
@@ -86,6 +89,7 @@ impl<E> EmitError<E> {
             Refused::Name(name) => EmitError::Name { name, event },
             Refused::Stopped => EmitError::Stopped(event),
             Refused::StorageFull => EmitError::StorageFull(event),
+            Refused::NoData => EmitError::NoData(event),
             Refused::Full | Refused::Wait | Refused::NotMember => EmitError::Full(event),
         }
     }
@@ -98,6 +102,7 @@ impl<E> EmitError<E> {
             | EmitError::Encode { event, .. }
             | EmitError::Name { event, .. }
             | EmitError::StorageFull(event)
+            | EmitError::NoData(event)
             | EmitError::Stopped(event)
             | EmitError::Unacknowledged(event) => event.into_inner(),
         }
@@ -114,6 +119,7 @@ impl<E> EmitError<E> {
             EmitError::Encode { source, event } => EmitError::Encode { source, event: convert(event) },
             EmitError::Name { name, event } => EmitError::Name { name, event: convert(event) },
             EmitError::StorageFull(event) => EmitError::StorageFull(convert(event)),
+            EmitError::NoData(event) => EmitError::NoData(convert(event)),
             EmitError::Stopped(event) => EmitError::Stopped(convert(event)),
             EmitError::Unacknowledged(event) => EmitError::Unacknowledged(convert(event)),
         }
@@ -126,7 +132,7 @@ impl<E> EmitError<E> {
 
     /// Returns `true` if retrying the same call may succeed.
     pub fn is_retryable(&self) -> bool {
-        matches!(self, EmitError::Full(_) | EmitError::StorageFull(_))
+        matches!(self, EmitError::Full(_) | EmitError::StorageFull(_) | EmitError::NoData(_))
     }
 
     /// Always returns `None`, because a broadcast has no single receiver.
@@ -145,6 +151,7 @@ impl<E> fmt::Display for EmitError<E> {
             EmitError::StorageFull(_) => {
                 f.write_str("the disk of this node is full: free up space for its data directory")
             }
+            EmitError::NoData(_) => f.write_str(error::NO_DATA),
             EmitError::Stopped(_) => f.write_str(error::STOPPED),
             EmitError::Unacknowledged(_) => f.write_str(error::UNSYNCED),
         }

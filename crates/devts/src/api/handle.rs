@@ -53,7 +53,11 @@ impl QueueSlot {
             Err(Refused::Wait) => Poll::Pending,
             taken => Poll::Ready(taken),
         });
-        taken.await.map(|()| QueueSlot(core.clone())).map_err(|_| TurnError::Stopped)
+        match taken.await {
+            Ok(()) => Ok(QueueSlot(core.clone())),
+            Err(Refused::NoData) => Err(TurnError::NoData),
+            Err(_) => Err(TurnError::Stopped),
+        }
     }
 }
 

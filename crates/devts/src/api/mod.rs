@@ -9,6 +9,7 @@ pub(crate) mod event_reader;
 pub(crate) mod events;
 pub(crate) mod everywhere;
 pub(crate) mod feed;
+pub(crate) mod founding;
 pub(crate) mod handle;
 pub(crate) mod macros;
 mod members;

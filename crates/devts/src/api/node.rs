@@ -7,8 +7,10 @@ use crate::event_set::Gap;
 use crate::members::member::PeerEvent;
 use crate::message::event::Event;
 use crate::message::rejected::Rejected;
+use devts_rt::Disk;
 use log::Level;
 use std::future::Future;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The state and behaviour of a cluster member.
@@ -103,6 +105,13 @@ pub trait Node: Sized + Send + 'static {
     fn stopping(&mut self, cx: &mut Context<Self>) -> impl Future<Output = ()> + Send {
         let _ = cx;
         async {}
+    }
+
+    /// Returns the directory of a store, which opens it only after the join. The handshake already needs the
+    /// cluster id in it. Not part of the public API.
+    #[doc(hidden)]
+    fn __directory(&mut self) -> Option<Arc<dyn Disk>> {
+        None
     }
 }
 

@@ -76,7 +76,7 @@ impl Cluster {
         self.query(member, Topic::Echo, EchoQuery { data }).await
     }
 
-    async fn query<E: Event>(
+    pub(crate) async fn query<E: Event>(
         &self,
         member: NodeId,
         topic: Topic,

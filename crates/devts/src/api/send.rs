@@ -88,7 +88,9 @@ impl<E> SendError<E> {
             Refused::Encode(source) => SendError::Encode { source, event },
             Refused::Name(name) => SendError::Name { name, event },
             Refused::Stopped => SendError::Stopped(event),
-            Refused::Full | Refused::Wait | Refused::StorageFull => SendError::Full { to, event },
+            Refused::Full | Refused::Wait | Refused::StorageFull | Refused::NoData => {
+                SendError::Full { to, event }
+            }
         }
     }
 

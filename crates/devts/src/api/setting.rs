@@ -1,7 +1,6 @@
 //! The names by which messages refer to settings.
 
 use super::cluster::Cluster;
-use crate::node_core::joining::ProcessSettings;
 
 /// A setting that a message asks its reader to change.
 ///
@@ -14,8 +13,6 @@ pub enum Setting {
     Data,
     /// The expected number of nodes.
     Expect,
-    /// An empty store is forbidden.
-    NoBootstrap,
     /// The node may start without a majority.
     StartAlone,
     /// The node is a non-voter.
@@ -29,12 +26,7 @@ pub enum Setting {
 impl Setting {
     /// Returns the name for a message of this node.
     pub fn name_on(self, node: &Cluster) -> &'static str {
-        self.name_with(&node.core.joining.settings)
-    }
-
-    pub(crate) fn name_with(self, settings: &ProcessSettings) -> &'static str {
-        let is_set_in_code = matches!(self, Setting::NoBootstrap) && settings.forbids_bootstrap_in_code;
-        self.name(settings.has_variables && !is_set_in_code)
+        self.name(node.core.joining.settings.has_variables)
     }
 
     pub(crate) fn name(self, has_variables: bool) -> &'static str {
@@ -42,7 +34,6 @@ impl Setting {
             Setting::Seeds => ("DEVTS_SEEDS", "the seed list"),
             Setting::Data => ("DEVTS_DATA", "the data directory (`Process::with_data`)"),
             Setting::Expect => ("DEVTS_EXPECT", "`expect`"),
-            Setting::NoBootstrap => ("DEVTS_BOOTSTRAP=never", "`bootstrap(false)`"),
             Setting::StartAlone => ("DEVTS_START_ALONE=true", "`start_alone(true)`"),
             Setting::NoVote => ("DEVTS_VOTE=never", "`vote(false)`"),
             Setting::Zone => ("DEVTS_ZONE", "`zone`"),

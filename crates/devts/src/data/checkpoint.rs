@@ -1,8 +1,8 @@
 //! Writes a checkpoint of a journal and removes the segments that it replaces.
 
+use super::directory::Locked;
 use super::directory::create_with;
 use super::format::{FRAME, Header, MAX_PAYLOAD, checksum, head};
-use super::journal::Locked;
 use super::names::{number, state_name};
 use devts_rt::{Disk, File, PacedWriter};
 use postcard::ser_flavors::Flavor;

@@ -7,17 +7,27 @@ use super::names::{
     state_name,
 };
 use super::{DataError, Found, first_start};
-use devts_rt::{Disk, File, is_full};
+use devts_rt::{Disk, File, Lock, is_full};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 
 const EXPLANATION: &str = "\
-It needs each file whose name begins with `log-` or `state-`.
+It needs `devts.cluster`, and each file whose name begins with `log-` or `state-`.
 
 - Copy the directory only while the node is stopped: a copy of a running node misses data. Never start two nodes with one and its copy.
 - To start the node without this data, stop it and move the directory away.
-- To give the data to another cluster, kind or node id, stop the node, create an empty file `take-over` here, and start it with the new one.
+- To give the data another cluster name, kind or node id, stop the node, create an empty file `take-over` here, and start it with the new one. To give it to a cluster with another id, also remove `devts.cluster`.
 ";
+
+/// The directory lock. Pending checkpoints share it, because they delete files and must not do so after
+/// another process has opened the directory.
+pub(super) struct Locked(#[expect(dead_code, reason = "dropping it unlocks the directory")] pub(super) Lock);
+
+impl std::fmt::Debug for Locked {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Locked")
+    }
+}
 
 /// A verified checkpoint, and the range of the state in it.
 pub(super) type StateFile = (Box<dyn File>, std::ops::Range<u64>);

@@ -5,15 +5,15 @@ mod segment;
 mod set_aside;
 mod tail;
 
-use super::directory::{Chain, StateFile, create, end_take_over, explain, in_use, rewrite};
+use super::directory::{Chain, Locked, StateFile, create, end_take_over, explain, in_use, rewrite};
 use super::error::emfile_as_disk_full;
 use super::format::{FRAME, Header, Identity, MAX_PAYLOAD, Owner, seal};
 use super::manifest::Manifest;
 use super::names::{LOCK, SET_ASIDE, TAIL, TAKE_OVER, segment_name};
 use super::reserve::Reserve;
-use super::{Checkpoint, DataError, first_start};
+use super::{Checkpoint, DataError, RecordFile, first_start};
 use bytes::Bytes;
-use devts_rt::{Disk, Lock, is_full};
+use devts_rt::{Disk, is_full};
 use segment::Segment;
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -69,16 +69,7 @@ pub struct Journal {
     leftovers: Vec<String>,
     /// Whether the journal has ever had a record or a checkpoint.
     is_used: bool,
-}
-
-/// The directory lock. Pending checkpoints share it, because they delete files and must not do so after
-/// another process has opened the directory.
-pub(super) struct Locked(#[expect(dead_code, reason = "dropping it unlocks the directory")] Lock);
-
-impl std::fmt::Debug for Locked {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Locked")
-    }
+    record: Option<Arc<RecordFile>>,
 }
 
 /// The data that was recovered when a journal was opened.
@@ -172,6 +163,7 @@ impl Journal {
             lock: Arc::new(Locked(lock)),
             leftovers,
             is_used,
+            record: None,
         };
         uncommitted.iter().for_each(|records| journal.push(records));
         Manifest::write(&*journal.disk, last, &journal.header);
@@ -222,6 +214,19 @@ impl Journal {
         );
     }
 
+    /// Keeps the cluster record in this journal's directory, for as long as the journal is open.
+    #[doc(hidden)]
+    pub fn keep_record(&mut self, record: Arc<RecordFile>) {
+        record.set_directory(self.disk.clone(), &self.lock);
+        self.record = Some(record);
+    }
+
+    /// Fails if the journal must not be written to. No data reaches the disk ahead of its cluster's id.
+    fn prepare_write(&self) -> io::Result<()> {
+        self.check()?;
+        self.record.as_ref().map_or(Ok(()), |record| record.save_new_id().map_err(emfile_as_disk_full))
+    }
+
     /// Returns the identity of the directory.
     pub fn identity(&self) -> Identity {
         self.header.identity
@@ -240,7 +245,7 @@ impl Journal {
     /// If the disk is [full](devts_rt::is_full), the records stay buffered and the next commit retries them.
     /// After any other I/O error, all further commits fail until the journal is reopened.
     pub fn commit(&mut self) -> io::Result<()> {
-        self.check()?;
+        self.prepare_write()?;
         if self.buffer.len() == FRAME {
             return Ok(());
         }
@@ -266,7 +271,7 @@ impl Journal {
     /// Writes the buffered records without an fsync, so that they survive the end of this process. They stay
     /// buffered until the next commit, which may still succeed if this call fails.
     pub(super) fn write_tail(&mut self) -> io::Result<()> {
-        self.check()?;
+        self.prepare_write()?;
         let disk = self.header.identity.disk;
         let position = Position { disk, segment: self.segment.number(), end: self.segment.end() };
         self.tail.extend(&*self.disk, position, &self.buffer[FRAME..])

@@ -6,6 +6,8 @@ pub(super) const TAKE_OVER: &str = "take-over";
 pub(super) const COPY: &str = "copy-of-another-node";
 /// The marker of a journal that is being set aside. It contains the prefix that the files get.
 pub(super) const SET_ASIDE: &str = "set-aside";
+/// The node's copy of the cluster record.
+pub(super) const RECORD: &str = "devts.cluster";
 /// The running node holds a lock on this file.
 pub(super) const LOCK: &str = "lock";
 /// Explains the directory to operators.

@@ -54,6 +54,12 @@ impl Recovered {
         Ok(reader.end())
     }
 
+    /// Returns whether a previous process has stored a state or an event. One that has only waited for its
+    /// data has stored neither.
+    pub(crate) fn has_data(&self) -> bool {
+        self.state.is_some() || !self.event_set.is_empty()
+    }
+
     /// Returns the highest boot number of this node's previous processes.
     pub(crate) fn last_boot(&self, node: NodeId) -> u64 {
         self.types.keys().filter(|life| life.node == node).map(|life| life.boot).max().unwrap_or(0)

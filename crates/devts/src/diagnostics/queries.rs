@@ -5,6 +5,7 @@ use crate::message::applied::AppliedQuery;
 use crate::message::backup::BackupRequest;
 use crate::message::bytes::Bytes;
 use crate::message::event::Event;
+use crate::message::record::RecordRequest;
 use devts_codec::encode::Codec;
 use devts_proto::NodeId;
 use serde::{Deserialize, Serialize};
@@ -19,6 +20,7 @@ pub(crate) enum Topic {
     Events,
     Echo,
     Position,
+    Record,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -104,6 +106,7 @@ impl Topic {
             EventsQuery::NAME => Some(Topic::Events),
             EchoQuery::NAME => Some(Topic::Echo),
             PositionQuery::NAME => Some(Topic::Position),
+            RecordRequest::NAME => Some(Topic::Record),
             _ => None,
         }
     }
@@ -118,6 +121,7 @@ pub(crate) fn is_query(ty: TypeId) -> bool {
         TypeId::of::<EventsQuery>(),
         TypeId::of::<EchoQuery>(),
         TypeId::of::<PositionQuery>(),
+        TypeId::of::<RecordRequest>(),
         TypeId::of::<AppliedQuery>(),
         TypeId::of::<BackupRequest>(),
     ];

@@ -15,6 +15,7 @@ use crate::node_core::Core;
 use crate::node_core::join_error::TableError;
 use devts_codec::encode::with_state_depth;
 use devts_proto::Life;
+use devts_rt::Disk;
 use std::any::Any;
 use std::sync::Arc;
 
@@ -54,6 +55,8 @@ pub(crate) struct NewNode {
     pub(crate) state_hooks: StateHooks,
     /// The problem with the node's event table that prevents it from joining, if any.
     pub(crate) fault: Option<TableError>,
+    /// The directory of a store.
+    pub(crate) directory: Option<Arc<dyn Disk>>,
     /// Builds the running node from the shared core and a random seed.
     pub(crate) host: Box<dyn FnOnce(Arc<Core>, u64) -> Box<dyn AnyNode> + Send>,
 }
@@ -62,6 +65,7 @@ impl NewNode {
     pub(crate) fn new<N: Node>(mut node: N, mut events: Events<N>, turns: Turns<N>) -> NewNode {
         NewNode {
             fault: events.fault(),
+            directory: node.__directory(),
             state_hooks: events.state_hooks(),
             entries: std::mem::take(&mut events.entries),
             host: Box::new(|core, seed| {

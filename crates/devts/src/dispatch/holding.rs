@@ -29,11 +29,13 @@ impl Dispatch {
             self.scheduler.consumed(&self.core, via, len, 0);
         }
         // Membership changes before the join are dropped, because the first view already reflects them.
-        if self.life.is_some() || !is_peer_event {
+        // So are those during a wait for data, which can last for days.
+        if (self.life.is_some() && !self.core.founding.is_waiting()) || !is_peer_event {
             self.scheduler.hold(item);
         }
         if is_peer_event {
             self.offer_state_if_needed();
+            self.review_wait().await;
             self.advance().await; // the donors may have changed
         } else if concerns_events {
             self.end_catch_up().await; // no later event of its origin may overtake this item
@@ -76,6 +78,7 @@ pub(super) fn waits_for_state(item: &Item) -> bool {
         | Item::SnapshotRefused { .. }
         | Item::RetryDonors
         | Item::Exchanged
+        | Item::ReviewWait
         | Item::CheckStateRequests
         | Item::Stopping
         | Item::Stop => false,

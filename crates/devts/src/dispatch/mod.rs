@@ -36,7 +36,7 @@ use crate::node_core::turn::TurnMarker;
 use crate::node_core::{Cause, Core};
 use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
-use crate::queues::outbox::HandledOwn;
+use crate::queues::outbox::{Gate, HandledOwn};
 use crate::sync::waiters::Woken;
 use crate::unread::Unread;
 use any_node::AnyNode;
@@ -216,6 +216,7 @@ impl Dispatch {
             Item::RetryDonors => self.retry_donors().await,
             Item::CheckStateRequests => {}
             Item::Exchanged => self.exchanged().await,
+            Item::ReviewWait => self.review_wait().await,
             Item::Awaited(done) => done.send(!self.fills_gaps_before_return()),
             Item::CaughtUp { round } => self.core.catch_up.complete(round),
             Item::Store => self.store_changes(),
@@ -316,7 +317,9 @@ impl Dispatch {
                 self.note_initial_state();
                 self.note_age_of_state();
                 self.core.command(Command::SetReady);
+                self.core.set_gate(Gate::Blank, false);
                 self.core.joined(Ok(()));
+                self.core.founding.has_state.set();
                 self.scheduler.release_all();
             }
             Some(Err(error)) => {

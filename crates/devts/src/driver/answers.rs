@@ -70,7 +70,7 @@ impl Driver {
     }
 
     /// Returns the encoded response to a query, or an error message.
-    pub(super) fn answer(&self, now: Instant, topic: Topic, body: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) fn answer(&mut self, now: Instant, topic: Topic, body: &[u8]) -> Result<Vec<u8>, String> {
         match topic {
             Topic::Nodes => encoded(&self.known_nodes(now)),
             Topic::Why => {
@@ -86,6 +86,7 @@ impl Driver {
                 let durable = self.core.log.as_ref().map(|log| log.last_durable());
                 encoded(&Position { sees_ready, last: durable.unwrap_or_else(|| self.core.outbox().count()) })
             }
+            Topic::Record => encoded(&self.serve_record_request(now, &decoded(body)?)?),
             Topic::Echo => encoded(&()),
             Topic::Events => encoded(&self.core.handled),
             Topic::Stats => encoded(&StatsFrom::new(&self.stats(now))),

@@ -95,6 +95,9 @@ impl Driver {
                 self.state_requests.answered(to, request_id);
             }
             Command::Restored(vector) => engine.restored(now, &vector),
+            Command::ReviewRecord => self.record.needs_review = true,
+            Command::CreateCluster => self.create_cluster(now),
+            Command::RequestKind => self.request_kind(now),
             Command::Exchange => self.start_exchange(now),
             Command::AwaitEvents { target, done } => self.await_events(now, target, done),
             Command::Query { topic, body, tx } => tx.send(self.answer(now, topic, &body)),

@@ -23,6 +23,7 @@ mod member_log;
 mod metrics;
 mod outputs;
 mod own_channels;
+mod record;
 pub(crate) mod resolver;
 mod reunion;
 mod routing;
@@ -54,6 +55,7 @@ use links::Links;
 use links::port::Registration;
 use log::Level;
 use member_log::Remnants;
+use record::RecordUpkeep;
 use reunion::Reunion;
 use routing::Routing;
 use startup::StartupWait;
@@ -110,6 +112,7 @@ pub(crate) struct Driver {
     /// The engine's count of requests beyond the limit of a peer, at the last periodic check.
     requests_busy: u64,
     isolation: Isolation,
+    record: RecordUpkeep,
     reunion: Reunion,
     remnants: Remnants,
     name_watcher: NameWatcher,
@@ -198,6 +201,7 @@ impl Driver {
             watchdog: Watchdog::default(),
             requests_busy: 0,
             isolation: Isolation::default(),
+            record: RecordUpkeep::default(),
             reunion: Reunion::default(),
             remnants: Remnants::default(),
             name_watcher,
@@ -280,6 +284,8 @@ impl Driver {
         self.checks_at = now + WATCHDOG_INTERVAL;
         self.watch_health(now);
         self.watch_isolation(now);
+        self.record.needs_review = true;
+        self.watch_wait_for_data(now);
         self.log_survivors(now);
         self.engine.set_wall_clock(now, self.core.runtime.wall());
         if now >= self.origins_noted + NOTE_ORIGINS_EVERY {
@@ -340,7 +346,9 @@ impl Driver {
         }
         let Some(stopping) = &mut self.stopping else { return };
         let overdue = now >= stopping.deadline;
-        let written = !self.intake.is_waiting() && self.core.log.as_ref().is_none_or(|log| log.is_idle());
+        let written = !self.intake.is_waiting()
+            && !self.record.is_saving()
+            && self.core.log.as_ref().is_none_or(|log| log.is_idle());
         let all_sent = stopping.drained && written && self.core.outbox().is_empty() && self.calls.is_empty();
         let all_acknowledged = all_sent && self.engine.is_flushed();
         if !overdue && !all_acknowledged {

@@ -62,12 +62,16 @@ impl Driver {
                     self.note_reunion(now, &change);
                     self.member_changed(now, &change);
                 }
+                Output::ClusterRecord => self.record.needs_review = true,
                 Output::Slow { node, excluded } => self.slow(node, excluded),
                 output => self.deliver(now, output),
             }
         }
         if !self.changes.is_empty() {
             self.publish_view();
+        }
+        if self.record.needs_review {
+            self.review_record(now);
         }
         if !self.joined && self.engine.id_in_use().is_none() {
             *lock(&self.core.joining.duplicate) = None; // the other process has stopped, or we have joined
@@ -330,6 +334,7 @@ impl Driver {
         self.changes.clear();
         self.calls.forget_idle();
         self.update_relayed_statuses();
+        self.record.needs_review = true;
     }
 
     // ---- Calls ----

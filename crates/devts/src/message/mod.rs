@@ -11,5 +11,6 @@ pub(crate) mod event;
 #[cfg(test)]
 pub(crate) mod fixtures;
 pub(crate) mod named;
+pub(crate) mod record;
 pub(crate) mod rejected;
 pub(crate) mod trailer;

@@ -1,6 +1,7 @@
 //! The settings, the progress and the result of a node's join.
 
-use super::Core;
+use super::{Cause, Core};
+use crate::error::line;
 use crate::node_core::join_error::JoinError;
 use crate::node_core::seed_fault::SeedFault;
 use crate::sync::lock;
@@ -9,7 +10,7 @@ use devts_proto::NodeId;
 use devts_proto::sorted::SortedMap;
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
@@ -19,9 +20,6 @@ type Caller = Sender<Result<(), JoinError>>;
 /// The settings that a node keeps after its start, and that the later nodes of its process inherit.
 #[derive(Clone, Debug)]
 pub(crate) struct ProcessSettings {
-    pub(crate) may_bootstrap: bool,
-    /// Whether the program has called `bootstrap(false)`, which no variable overrides.
-    pub(crate) forbids_bootstrap_in_code: bool,
     pub(crate) may_vote: bool,
     pub(crate) zone: Option<String>,
     /// Whether a node that is not well acts on that, instead of only reporting it.
@@ -81,11 +79,26 @@ impl JoinState {
 }
 
 impl Core {
-    /// Completes `join` with `result`. Later calls have no effect.
+    /// Completes `join` with `result`. If `join` has returned early, an error stops the node instead.
     pub(crate) fn joined(&self, result: Result<(), JoinError>) {
         let caller = lock(&self.joining.result).take(); // release the lock before waking the caller
+        match (caller, result) {
+            (Some(caller), result) => caller.send(result),
+            (None, Err(error)) if self.founding.has_joined_early.load(Relaxed) => {
+                let text = line(&error);
+                self.log_line(log::Level::Error, "devts::node", &text);
+                self.stop(Cause::Failed(text));
+            }
+            (None, _) => {}
+        }
+    }
+
+    /// Completes `join`, although the node is still waiting for its data.
+    pub(crate) fn join_early(&self) {
+        let caller = lock(&self.joining.result).take();
         if let Some(caller) = caller {
-            caller.send(result);
+            self.founding.has_joined_early.store(true, Relaxed);
+            caller.send(Ok(()));
         }
     }
 

@@ -135,6 +135,9 @@ impl Core {
                 "it is catching up, and has received {arriving}"
             )));
         }
+        if let Some(objection) = self.founding_objection() {
+            return Some(objection);
+        }
         if self.catch_up.is_unready() {
             return Some(NotReadyReason::cannot_serve(
                 "it is catching up on the events that it missed while it was cut off",

@@ -6,6 +6,7 @@ mod between_steps;
 mod catch_up;
 mod condition;
 mod driver_waker;
+pub(crate) mod founding;
 pub(crate) mod grace;
 pub(crate) mod join_error;
 pub(crate) mod joining;
@@ -44,6 +45,7 @@ use crate::node_core::between_steps::BetweenSteps;
 use crate::node_core::catch_up::CatchUp;
 use crate::node_core::condition::Condition;
 use crate::node_core::driver_waker::DriverWaker;
+use crate::node_core::founding::Founding;
 use crate::node_core::joining::JoinState;
 use crate::node_core::lifecycle::Lifecycle;
 use crate::node_core::lookups::Lookups;
@@ -85,6 +87,7 @@ pub(crate) struct Core {
     pub(crate) node: NodeId,
     pub(crate) addresses: Addresses,
     pub(crate) joining: JoinState,
+    pub(crate) founding: Founding,
     /// Set by `Cluster::mark_not_ready` and `Cluster::mark_degraded`.
     pub(crate) not_ready_reason: Mutex<Option<NotReadyReason>>,
     pub(crate) condition: Condition,
@@ -182,6 +185,7 @@ pub(crate) struct Parts {
     pub(crate) node: NodeId,
     pub(crate) addresses: Addresses,
     pub(crate) joining: JoinState,
+    pub(crate) founding: Founding,
     pub(crate) kind: String,
     pub(crate) origins: Origins,
     pub(crate) config: Config,
@@ -211,6 +215,7 @@ impl Core {
             node: parts.node,
             addresses: parts.addresses,
             joining: parts.joining,
+            founding: parts.founding,
             not_ready_reason: Mutex::new(None),
             condition: Condition::default(),
             extensions: Mutex::default(),

@@ -193,7 +193,7 @@ impl Settings {
                 None => options.advertise.clone(),
             };
             // A loopback port could never be reached from there, and the join would only time out.
-            let remote = self.seeds.iter().chain(&advertise).find(|address| !is_loopback(address));
+            let remote = self.seeds.iter().chain(&advertise).find(|address| !address::is_loopback(address));
             if let Some(remote) = remote {
                 return Err(key_required(remote));
             }
@@ -344,12 +344,4 @@ fn parse_address(variable: &str, text: &str, default_port: u16) -> Result<String
 
 fn port_of(address: &str) -> u16 {
     address.rsplit(':').next().and_then(|port| port.parse().ok()).unwrap_or(DEFAULT_PORT)
-}
-
-fn is_loopback(address: &str) -> bool {
-    let Ok(address) = address::parse(address) else { return true }; // the join reports it
-    match address.parse::<SocketAddr>() {
-        Ok(address) => address.ip().is_loopback(),
-        Err(_) => address.to_ascii_lowercase().starts_with("localhost:"),
-    }
 }

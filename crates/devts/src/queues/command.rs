@@ -146,6 +146,12 @@ pub(crate) enum Command {
     /// Starts the wait for the stored events of the other members, or for the events that this node has
     /// missed. The driver responds with [`Exchanged`](super::mailbox::Item::Exchanged).
     Exchange,
+    /// The node's data has changed in a way that concerns the cluster record, or the record has been saved.
+    ReviewRecord,
+    /// Gives the cluster its id, because this node is about to found a store.
+    CreateCluster,
+    /// Records that the nodes of this kind may start empty, if this node may.
+    RequestKind,
     /// Waits until dispatch has handled the events up to `target`. The result is `false` if they have stopped
     /// arriving.
     AwaitEvents {

@@ -154,6 +154,8 @@ pub(crate) enum Item {
     CheckStateRequests,
     /// The wait for stored or missed events has completed or timed out.
     Exchanged,
+    /// Checks whether a node without data has to wait for it.
+    ReviewWait,
     /// The awaited events precede this item: see
     /// [`Command::AwaitEvents`](super::command::Command::AwaitEvents).
     Awaited(Sender<bool>),

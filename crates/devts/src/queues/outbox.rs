@@ -32,6 +32,8 @@ pub(crate) enum Refused {
     Stopped,
     /// The disk that holds the node's journal is full.
     StorageFull,
+    /// The node has been waiting for its data for too long.
+    NoData,
     /// No member has this id.
     NotMember,
     /// The encoded event exceeds the size limit.
@@ -99,6 +101,8 @@ pub(crate) enum Gate {
     /// A peer has requested a snapshot, which can be taken only after the self-addressed events have been
     /// handled.
     Donating,
+    /// The node's data directory is blank, and it has yet to obtain a state. Closures wait too.
+    Blank,
 }
 
 /// The size of self-addressed messages that dispatch has handled.
@@ -143,7 +147,10 @@ pub(crate) struct Outbox {
     bounds: Bounds,
     shut: ShutdownStage,
     /// Which gates are closed, indexed by [`Gate`].
-    gates: [bool; 2],
+    gates: [bool; 3],
+    /// While [`Gate::Blank`] is closed: the last keys of the callers that were waiting two checks ago, and one
+    /// check ago. The former are refused.
+    overdue_callers: [u64; 2],
     /// The bytes for each peer that the engine has not accepted yet.
     queued: Queued,
     /// The bytes of self-addressed messages that have not been handled yet.
@@ -166,7 +173,8 @@ impl Outbox {
             types: Types::default(),
             bounds,
             shut: ShutdownStage::Running,
-            gates: [false; 2],
+            gates: [false; 3],
+            overdue_callers: [0; 2],
             queued: Queued::default(),
             own: 0,
             own_events: VecDeque::new(),
@@ -249,14 +257,26 @@ impl Outbox {
     /// Reserves a slot for a closure in the queue of self-addressed messages. It counts as [`OVERHEAD`]
     /// bytes.
     pub(crate) fn call_turn(&mut self, caller: Caller<'_>) -> Result<(), Refused> {
-        self.admit(QueueKind::Own, self.own, caller)?;
+        self.admit_if(QueueKind::Own, self.own, self.gates[Gate::Blank as usize], caller)?;
         self.own += OVERHEAD;
         Ok(())
     }
 
     #[inline]
     fn admit(&mut self, queue: QueueKind, waiting: usize, caller: Caller<'_>) -> Result<(), Refused> {
-        let gate = matches!(queue, QueueKind::Events) && self.gates != [false; 2];
+        let gate = matches!(queue, QueueKind::Events) && self.gates != [false; 3];
+        self.admit_if(queue, waiting, gate, caller)
+    }
+
+    /// `gate` is whether a gate is closed to this message.
+    #[inline]
+    fn admit_if(
+        &mut self,
+        queue: QueueKind,
+        waiting: usize,
+        gate: bool,
+        caller: Caller<'_>,
+    ) -> Result<(), Refused> {
         if self.shut == ShutdownStage::Running && !gate && waiting < self.bounds.soft {
             return Ok(());
         }
@@ -277,6 +297,11 @@ impl Outbox {
             }
             Caller::Turn => Ok(()),
             Caller::Outside { .. } if self.shut > ShutdownStage::Running => Err(Refused::Stopped),
+            Caller::Outside { key: Some(key), .. } | Caller::Task { key: Some(key), .. }
+                if gate && self.gates[Gate::Blank as usize] && *key <= self.overdue_callers[0] =>
+            {
+                Err(Refused::NoData)
+            }
             Caller::Outside { key, waker } | Caller::Task { key, waker }
                 if gate || waiting >= self.bounds.soft =>
             {
@@ -374,6 +399,12 @@ impl Outbox {
     pub(crate) fn set_gate(&mut self, gate: Gate, closed: bool) -> Woken {
         let opened = std::mem::replace(&mut self.gates[gate as usize], closed) && !closed;
         if opened { self.waiters.take() } else { Woken::default() }
+    }
+
+    /// Refuses the callers that [`Gate::Blank`] has held back since the previous call of this method.
+    pub(crate) fn expire_callers_without_data(&mut self) -> Woken {
+        self.overdue_callers = [self.overdue_callers[1], self.waiters.last_key()];
+        self.waiters.take()
     }
 
     /// Restricts who may submit messages.

@@ -185,6 +185,12 @@ impl Certificates {
         lock(&self.0.live).reads
     }
 
+    /// Returns the files of the authorities, the certificate and its key.
+    pub(crate) fn paths(&self) -> [&Path; 3] {
+        let Files { authorities, certificate, key } = &self.0.files;
+        [authorities, certificate, key]
+    }
+
     /// Returns the node ids that the certificate is bound to. Empty if it is valid for any node.
     pub(crate) fn nodes(&self) -> Vec<NodeId> {
         lock(&self.0.live).loaded.nodes.clone()

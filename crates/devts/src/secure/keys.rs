@@ -225,9 +225,9 @@ impl Keyring {
         Ok(())
     }
 
-    /// Returns whether the keys came from a file, which needs to be reloaded periodically.
-    pub(crate) fn is_from_file(&self) -> bool {
-        self.0.file.is_some()
+    /// Returns the file that the keys came from, which needs to be reloaded periodically.
+    pub(crate) fn file(&self) -> Option<&Path> {
+        self.0.file.as_deref()
     }
 
     fn set(&self, keys: Vec<Key>) {

@@ -36,9 +36,11 @@ use crate::config::NoSecurity;
 #[cfg(feature = "tls")]
 use crate::error::line;
 use crate::node_core::Core;
+use crate::text::shell::quote;
 use devts_proto::NodeId;
 use devts_proto::engine::Refusal;
 use devts_proto::wire::{Frame, MAX_VERSION, MIN_VERSION, RequiredCredential};
+use std::path::Path;
 use std::sync::Arc;
 
 /// The argument of [`Builder::security`](crate::Builder::security). Converts from a `Keyring`, from
@@ -84,7 +86,7 @@ impl Protection {
             Kind::Plaintext => None,
             #[cfg(feature = "tls")]
             Kind::Keys(keys) => {
-                if keys.is_from_file() {
+                if keys.file().is_some() {
                     let keys = keys.clone();
                     core.tasks.spawn(reload(core.clone(), move || keys.reload()));
                 }
@@ -102,6 +104,20 @@ impl Protection {
     /// Returns whether links are encrypted.
     pub(crate) fn encrypts(&self) -> bool {
         !matches!(self.0, Kind::Plaintext)
+    }
+
+    /// Returns the options that give the `devts` command the same files, each after a space.
+    pub(crate) fn command_options(&self) -> String {
+        let (option, files): (&str, Vec<&Path>) = match &self.0 {
+            Kind::Plaintext => ("", Vec::new()),
+            #[cfg(feature = "tls")]
+            Kind::Keys(keys) => (" --key", Vec::from_iter(keys.file())),
+            #[cfg(feature = "tls")]
+            Kind::Certificates(files) => (" --certificates", files.paths().into()),
+        };
+        let absolute = |file: &Path| std::path::absolute(file).unwrap_or_else(|_| file.into());
+        let paths = files.iter().map(|file| format!(" {}", quote(&absolute(file).to_string_lossy())));
+        if files.is_empty() { String::new() } else { paths.fold(option.into(), |all, path| all + &path) }
     }
 
     /// Returns the node ids that the certificate is bound to. Empty if any id is allowed.

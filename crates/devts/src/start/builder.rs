@@ -131,6 +131,9 @@ impl<N: Node> Builder<N> {
     ///
     /// The events that a turn emits are written to a write-ahead log and fsynced before other nodes or the
     /// caller can observe the turn's effects.
+    ///
+    /// If the directory is empty and no running node has a state of this kind, the node
+    /// [may have to wait](Builder::bootstrap) for `devts init`.
     pub fn data(mut self, directory: impl Into<PathBuf>) -> Self {
         self.options.data = Some(directory.into());
         self
@@ -270,8 +273,9 @@ impl<N: Node> Builder<N> {
     /// majority within 5 s, it founds a cluster with the state that it has. The other nodes join that cluster
     /// when they return. If they were running all along, the two clusters merge as after a partition.
     ///
-    /// Such a node never creates a new store, as if [`Builder::bootstrap`] were `false`. The option has no
-    /// effect on founding with [`Builder::must_join`], and cannot be combined with [`OnMinority::Stop`].
+    /// While it sees no majority, such a node never [starts empty](Builder::bootstrap) if it keeps data on
+    /// disk. The option has no effect on founding with [`Builder::must_join`], and cannot be combined with
+    /// [`OnMinority::Stop`].
     pub fn start_alone(mut self, is_allowed: bool) -> Self {
         self.options.start_alone = Some(is_allowed);
         self
@@ -279,8 +283,8 @@ impl<N: Node> Builder<N> {
 
     /// Sets the name of the cluster, which may be up to 255 bytes long.
     ///
-    /// A node refuses links from clusters with a different name or no name, so two clusters cannot merge by
-    /// accident when an address is reused. The join fails if a seed address leads to another cluster and none
+    /// A node refuses links from clusters with a different name or no name, as it does those with another id.
+    /// A name thus also keeps clusters apart that have no id, because they keep no data. The join fails if a seed address leads to another cluster and none
     /// leads to this one.
     ///
     /// ```

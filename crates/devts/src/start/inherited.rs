@@ -2,6 +2,7 @@
 
 use crate::config::Config;
 use crate::node_core::Core;
+use crate::node_core::founding::FoundingSettings;
 use crate::node_core::join_error::JoinError;
 use crate::node_core::joining::ProcessSettings;
 use crate::secure::Protection;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 pub(crate) struct Inherited {
     config: Config,
     settings: ProcessSettings,
+    founding: FoundingSettings,
     may_start_alone: bool,
     runtime: Arc<dyn Runtime>,
     transport: Arc<dyn Transport>,
@@ -32,6 +34,7 @@ impl Inherited {
         Inherited {
             config: core.config.clone(),
             settings: core.joining.settings.clone(),
+            founding: core.founding.settings.clone(),
             may_start_alone: core.joining.may_start_alone,
             runtime: core.runtime.clone(),
             transport: core.transport.clone(),
@@ -80,8 +83,7 @@ impl Inherited {
         if !options.has_own_config {
             options.config = self.config;
         }
-        options.bootstrap.get_or_insert(self.settings.may_bootstrap);
-        options.forbids_bootstrap_in_code |= self.settings.forbids_bootstrap_in_code;
+        options.founding = Some(self.founding);
         options.vote.get_or_insert(self.settings.may_vote);
         options.zone = options.zone.take().or(self.settings.zone);
         options.enforce_health.get_or_insert(self.settings.enforces_health);

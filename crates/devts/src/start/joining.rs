@@ -44,7 +44,10 @@ impl Joining {
             result = within(&*core.runtime, left(), &mut joined).await;
         }
         if matches!(result, Some(Some(Ok(())))) && core.log.is_some() {
-            confirmed_events::wait(&core).await;
+            match core.founding.has_joined_early.load(Relaxed) {
+                true => _ = core.tasks.spawn(complete_later(core.clone())),
+                false => confirmed_events::wait(&core).await,
+            }
         }
         let result = match result {
             Some(Some(Ok(()))) => match dialled_back {
@@ -74,6 +77,13 @@ impl Drop for Joining {
             core.stop(Cause::Requested);
         }
     }
+}
+
+/// Takes the last step of a join that has returned while the node was waiting for its data.
+async fn complete_later(core: Arc<Core>) {
+    core.founding.has_state.wait().await;
+    confirmed_events::wait(&core).await;
+    core.founding.has_joined_early.store(false, Relaxed);
 }
 
 /// Returns the most specific error for a join that has timed out.

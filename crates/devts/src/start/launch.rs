@@ -14,10 +14,13 @@ use crate::driver::links::port::{Endpoint, Port, Registration};
 use crate::members::announcement::Announcement;
 use crate::members::info::Published;
 use crate::message::definitions;
+use crate::message::record::Holding;
 use crate::node_core::addresses::Addresses;
+use crate::node_core::founding::Founding;
 use crate::node_core::join_error::JoinError;
 use crate::node_core::joining::JoinState;
 use crate::node_core::{Core, Parts};
+use crate::queues::outbox::Gate;
 use crate::secure::Protection;
 use crate::start::identity::{new_life, random};
 use crate::start::joining::Outcome;
@@ -42,13 +45,13 @@ const START_ALONE_AFTER: Duration = Duration::from_secs(5);
 pub(super) fn launch(
     options: Options,
     node: NewNode,
-    data: Option<(Journal, Recovered)>,
+    (data, founding): (Option<(Journal, Recovered)>, Founding),
     runtime: Arc<dyn Runtime>,
     transport: Arc<dyn Transport>,
     Endpoint { listener, address, advertised_name }: Endpoint,
     (join, dialled_back): (Sender<Outcome>, Sender<Outcome>),
 ) -> Result<Arc<Core>, JoinError> {
-    let NewNode { entries, state_hooks, fault, host } = node;
+    let NewNode { entries, state_hooks, fault, host, .. } = node;
     fault.map_or(Ok(()), |fault| Err(JoinError::Events(fault)))?;
     let seed = random(&*runtime)?;
     let life = new_life(&*runtime, options.id, data.as_ref())?;
@@ -63,6 +66,7 @@ pub(super) fn launch(
     let config = complete_config(options.config, options.security.as_ref());
     let mut engine = Engine::new(Instant::from_origin(runtime.now()), config.engine.clone(), me, seed);
     announce_schemas(&mut engine, &schema, &state_hooks);
+    super::founding::restore(&mut engine, &founding);
     if !options.must_join {
         allow_early_founding(&mut engine, &joining, runtime.now(), config.join_timeout);
     }
@@ -76,6 +80,7 @@ pub(super) fn launch(
         node: life.node,
         addresses: Addresses::new(address, advertised_name),
         joining,
+        founding,
         kind: options.kind,
         origins,
         config,
@@ -89,6 +94,7 @@ pub(super) fn launch(
         handled: entries.iter().map(|entry| HandledEvent::new(&entry.name, entry.typed.as_ref())).collect(),
     };
     let core = Arc::new(Core::new(parts));
+    core.set_gate(Gate::Blank, core.founding.holding() == Holding::Blank);
     let own_types = declare_handled(&core, &entries);
     let prefers_events = |stored| recovery::prefers_events(stored, life.node, &own_types, &state_hooks);
     if stored.as_ref().is_some_and(prefers_events) {
@@ -127,7 +133,8 @@ fn allow_early_founding(engine: &mut Engine, joining: &JoinState, now: Duration,
 
 /// A journal that only keeps the id is never written. Its task holds the directory's lock until the node
 /// stops.
-fn spawn_journal(core: &Arc<Core>, journal: Journal) {
+fn spawn_journal(core: &Arc<Core>, mut journal: Journal) {
+    journal.keep_record(core.founding.file.clone());
     match core.log.clone() {
         Some(log) => core.tasks.spawn(writer::run(core.clone(), log, journal)),
         None => core.tasks.spawn(async move {

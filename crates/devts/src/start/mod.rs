@@ -3,7 +3,7 @@
 //! 1. The [`builder`] collects the [`options`]. A later node of a process completes them with [`inherited`]
 //!    settings.
 //! 2. [`start`] validates them, chooses the node's [`identity`], opens its data directory ([`recovery`]) and
-//!    binds the listener.
+//!    binds the listener. [`founding`] decides whether it may start empty.
 //! 3. [`launch`] builds the components and spawns their tasks, which [`supervise`] watches.
 //! 4. [`joining`] waits until the node is a member and has its state, including the [`confirmed_events`].
 
@@ -11,6 +11,7 @@ pub(crate) mod admission;
 pub(crate) mod app;
 pub(crate) mod builder;
 mod confirmed_events;
+mod founding;
 mod identity;
 pub(crate) mod inherited;
 mod joining;
@@ -62,7 +63,12 @@ pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Cor
     descriptors::check(&options.config);
     let transport = options.transport.take().unwrap_or_else(|| runtime.transport());
     let id_stored_in = options.data.clone().or(options.id_directory.clone()).filter(|_| options.id.is_none());
-    let data = recovery::open_directory(&runtime, &options).await?;
+    let (data, record) = recovery::open_directory(&runtime, &options).await?.unzip();
+    let record = match node.directory.clone() {
+        Some(directory) => founding::read_record(&runtime, directory).await?,
+        None => record.unwrap_or_default(),
+    };
+    let founding = founding::prepare(&*runtime, &options, data.as_ref(), record);
     let until = runtime.now().saturating_add(options.config.join_timeout); // starts after recovery, which can be slow
     let resolver = Resolver { runtime: &*runtime, transport: &*transport, until };
     let endpoint =
@@ -81,7 +87,7 @@ pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Cor
     let core = launch::launch(
         options,
         node,
-        data,
+        (data, founding),
         runtime.clone(),
         transport,
         endpoint,

@@ -9,6 +9,7 @@ use crate::driver::links::port::Port;
 use crate::members::info::{InfoError, Published};
 use crate::members::kind::{self, KindTag};
 use crate::members::origins::Origins;
+use crate::node_core::founding::FoundingSettings;
 use crate::node_core::join_error::JoinError;
 use crate::node_core::joining::ProcessSettings;
 use crate::secure::Protection;
@@ -43,7 +44,8 @@ pub(crate) struct Options {
     pub(crate) cluster: Option<String>,
     pub(crate) expect: Option<usize>,
     pub(crate) bootstrap: Option<bool>,
-    pub(crate) forbids_bootstrap_in_code: bool,
+    /// What a later node inherits in this respect from the first node of its `Process`.
+    pub(crate) founding: Option<FoundingSettings>,
     pub(crate) start_alone: Option<bool>,
     pub(crate) vote: Option<bool>,
     pub(crate) zone: Option<String>,
@@ -92,7 +94,7 @@ impl Options {
             cluster: None,
             expect: None,
             bootstrap: None,
-            forbids_bootstrap_in_code: false,
+            founding: None,
             skip: Vec::new(),
             has_variables: false,
             skipped_wait: None,
@@ -143,9 +145,6 @@ impl Options {
 
     pub(super) fn process_settings(&self) -> ProcessSettings {
         ProcessSettings {
-            // A node that may be on the smaller side of a partition cannot know that no store exists.
-            may_bootstrap: self.bootstrap.unwrap_or(true) && !self.may_start_alone(),
-            forbids_bootstrap_in_code: self.forbids_bootstrap_in_code,
             may_vote: self.vote.unwrap_or(true),
             zone: self.zone.clone(),
             enforces_health: self.enforce_health.unwrap_or(true),

@@ -4,7 +4,7 @@
 use crate::api::state_hooks::StateHooks;
 use crate::data::log::Log;
 use crate::data::record::Run;
-use crate::data::{DataError, Identity, Journal, Owner, Recovered, copy_mark, when_unused};
+use crate::data::{DataError, Identity, Journal, Owner, RecordFile, Recovered, copy_mark, when_unused};
 use crate::event_set::Generation;
 use crate::members::kind::KindTag;
 use crate::members::origins::Origins;
@@ -29,23 +29,23 @@ const SMALL_DATA: usize = 256 << 10;
 pub(super) async fn open_directory(
     runtime: &Arc<dyn Runtime>,
     options: &Options,
-) -> Result<Option<(Journal, Recovered)>, JoinError> {
+) -> Result<Option<((Journal, Recovered), RecordFile)>, JoinError> {
     let Some(path) = options.data.as_ref().or(options.id_directory.as_ref()) else { return Ok(None) };
-    let (journal, stored) = open(runtime, path, options::owner(options), options.config.join_timeout).await?;
+    let (journal, (stored, record)) =
+        open(runtime, path, options::owner(options), options.config.join_timeout).await?;
     let location = runtime.disk_location(path);
     if options.data.is_none() && (stored.state.is_some() || !stored.event_set.is_empty()) {
         let advice = "to load it, use `data` instead of `keep_id`";
         log::warn!(target: "devts", "ignoring the state in {}: {advice}", location.display());
     }
-    // Log whether data was found. If a volume is not mounted, the node starts empty without any error, and
-    // this line is the only hint.
+    // If a volume is not mounted and a peer supplies the state, this line is the only hint.
     let found = match stored.last_boot(journal.identity().node) {
         0 if options.id_directory.is_some() && !stored.is_new => "the node's id".to_owned(),
         0 => "none yet".to_owned(),
         boot => format!("left by the process that started at {}", format_utc(Duration::from_micros(boot))),
     };
     log::info!(target: "devts", "data in {}: {found}", location.display());
-    Ok(Some((journal, stored)))
+    Ok(Some(((journal, stored), record)))
 }
 
 /// Opens the journal. If a previous process still holds its lock, waits up to `lock_timeout` for it to be
@@ -55,7 +55,7 @@ async fn open(
     path: &Path,
     owner: Owner,
     lock_timeout: Duration,
-) -> Result<(Journal, Recovered), JoinError> {
+) -> Result<(Journal, (Recovered, RecordFile)), JoinError> {
     let random = || super::identity::random(&**runtime);
     let new =
         Identity { node: NodeId::new(random()?.max(1)).expect("the value is nonzero"), disk: random()? };
@@ -65,11 +65,11 @@ async fn open(
     let location = runtime.disk_location(path);
     let opened =
         when_unused(runtime, &location, lock_timeout, move || read(&*files, &directory, &owner, new)).await;
-    let (journal, mut stored) =
+    let (journal, (mut stored, record)) =
         opened.map_err(|source| JoinError::Data { directory: location.clone(), source })?;
     stored.is_new = journal.identity().disk == new.disk;
     journal.warn_of_leftovers(&location);
-    Ok((journal, stored))
+    Ok((journal, (stored, record)))
 }
 
 /// Explains a duplicate node id that was read from `directory` rather than configured, and marks that
@@ -97,10 +97,12 @@ fn read(
     path: &Path,
     owner: &Owner,
     new: Identity,
-) -> Result<(Journal, Recovered), DataError> {
+) -> Result<(Journal, (Recovered, RecordFile)), DataError> {
     let disk = runtime.disk(path).map_err(DataError::io("the directory"))?;
     copy_mark::check(&*disk)?;
-    Journal::open_with(disk, owner, new, Recovered::read)
+    Journal::open_with(disk.clone(), owner, new, |found| {
+        Ok((Recovered::read(found)?, RecordFile::read(&*disk)?))
+    })
 }
 
 /// Restores the engine and the kinds of the stored origins, and returns the write buffer that continues the

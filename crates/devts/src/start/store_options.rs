@@ -6,16 +6,33 @@ use crate::api::node::Node;
 
 /// # Options of a store
 impl<N: Node> Builder<N> {
-    /// Sets whether the node may create a new, empty store if it finds none. The default is `true`.
+    /// Sets whether a node with persistent data may start empty, if neither its directory nor a running node
+    /// has data of its kind. That concerns stores, and nodes with [`Builder::data`].
     ///
-    /// A cluster that has lost all of its disks looks like one that starts for the first time. Pass `false`
-    /// after the first deployment, so that a lost store is reported instead of being silently replaced.
+    /// | the cluster | by default | `true` | `false` |
+    /// |---|---|---|---|
+    /// | has not been created | waits for `devts init` | creates the cluster | waits for `devts init` |
+    /// | has never had this kind | starts empty | starts empty | waits for `devts init --kind` |
+    /// | has had data of this kind | waits for the data | starts empty | waits for the data |
     ///
-    /// The option does not affect how the cluster itself forms. The ready-made nodes follow it, and a node of
-    /// your own can read it with [`Cluster::may_bootstrap`](crate::Cluster::may_bootstrap).
+    /// Without a key, and with all seed addresses on loopback, the cluster is created by default too. So is
+    /// the first cluster of a simulated world.
+    ///
+    /// **Pass `true` only for the start that creates the cluster,** or after you have given up lost data.
+    /// Instances that always pass it serve an empty service if their volumes are not mounted. If several
+    /// instances pass it, they need [`Builder::expect`], or each may create a cluster of its own.
+    ///
+    /// The later nodes of a process inherit `false`. Of `true`, they inherit only the permission to create the
+    /// cluster.
+    ///
+    /// # While a node waits
+    ///
+    /// The join returns, so that the program can start its other nodes and respond to probes. The node logs
+    /// the way on, and [`Process::can_serve`](crate::Process::can_serve) fails with it. Calls to a store fail
+    /// after their timeout. A node with `data` runs no handler or hook, not even `joined`. Its closures and
+    /// emits wait, and fail with `NoData` after at most the join timeout.
     pub fn bootstrap(mut self, is_allowed: bool) -> Self {
         self.options.bootstrap = Some(is_allowed);
-        self.options.forbids_bootstrap_in_code = !is_allowed;
         self
     }
 

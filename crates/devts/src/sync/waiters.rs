@@ -23,6 +23,11 @@ impl Waiters {
         }
     }
 
+    /// Returns the highest key so far. A future that registers for the first time gets a higher one.
+    pub(crate) fn last_key(&self) -> u64 {
+        self.next
+    }
+
     /// Removes the waker of a dropped future.
     pub(crate) fn remove(&mut self, key: u64) {
         if let Ok(position) = self.position(key) {

@@ -107,6 +107,15 @@ pub(crate) fn is_link_local(ip: IpAddr) -> bool {
     matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local())
 }
 
+/// Returns whether an address is on loopback, without resolving it.
+pub(crate) fn is_loopback(address: &str) -> bool {
+    let Ok(address) = parse(address) else { return true }; // the join reports it
+    match address.parse::<SocketAddr>() {
+        Ok(address) => address.ip().is_loopback(),
+        Err(_) => address.to_ascii_lowercase().starts_with("localhost:"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::{can_be_dialled, canonical, parse, split};

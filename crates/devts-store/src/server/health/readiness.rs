@@ -79,6 +79,7 @@ impl Member {
 
 impl Server {
     pub(in crate::server) fn publish_readiness(&mut self, cx: &Cx) {
+        self.report_holding(cx);
         self.track_readiness(cx);
         match self.objection(cx) {
             None => cx.mark_ready(),
@@ -157,9 +158,8 @@ impl Server {
         let has_commits =
             !is_joining && !trails && replica.is_some_and(|replica| replica.has_caught_up(applied));
         let is_current = has_commits && (self.common.readiness.has_caught_up || self.has_read_clocks(cx));
-        // With `DEVTS_BOOTSTRAP=never`, a store is known to exist. A deployment that continued without its
-        // data could destroy the last replica.
-        let is_missing_data = !self.common.may_bootstrap(cx) && self.applied() == 0;
+        // A deployment that continued without the data of an existing store could destroy its last replica.
+        let is_missing_data = !cx.may_bootstrap() && self.applied() == 0;
         let keeps_waiting = is_joining || is_missing_data || (can_vote && self.leader(cx.id()).is_some());
         // An old copy of a disk can look current, because it has an entry of the leader's term.
         let may_be_current = can_vote && !self.phase.known().rollback.is_abstaining();

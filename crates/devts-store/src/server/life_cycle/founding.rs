@@ -4,7 +4,7 @@
 
 use super::known::Known;
 use super::phase::{Backup, Blank, Fault, Phase};
-use crate::raft::placement::{InitialFiles, Placement};
+use crate::raft::placement::{Claim, InitialFiles, Placement};
 use crate::rules::disk_id::InitialData;
 use crate::rules::founding::{Census, new_store_yields_to};
 use crate::rules::initial_state::{Obstacle, Offers};
@@ -15,8 +15,11 @@ use crate::server::member::Member;
 use crate::storage::record::{DiskId, DurableState};
 use crate::support::logging::log_line;
 use devts::__private::Setting;
+use devts::__private::founding::{self, Holding};
+use devts::Event;
 use devts::toolkit::format_file_size;
 use log::Level;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 const LOG_TARGET: &str = "devts_nodes::store::server::membership";
@@ -25,6 +28,11 @@ const AWAITS_IMPORT: &str = "the databases to import differ, and one of their in
     restart all instances to found the store without it";
 const AWAITS_DATA: &str = "the instance that has a backup or a database to import is missing. Start it, or \
     restart all instances to found the store without its data";
+
+/// Makes the files of a blank disk the initial state of its store. The reply is whether it has such files.
+#[derive(Clone, Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.choose-import", reply = bool)]
+pub struct ChooseImport;
 
 /// What a blank disk has seen of the data that the blank nodes bring. A node that is missing later may have
 /// the right data, and be restarting or cut off.
@@ -44,13 +52,19 @@ pub(in crate::server) enum Founding {
 }
 
 impl Common {
-    pub(in crate::server) fn may_bootstrap(&self, cx: &Cx) -> bool {
-        cx.may_bootstrap() || self.is_bootstrap_allowed
+    /// Returns why this node's files should be the initial state of the store.
+    pub(super) fn claim(&self, cx: &Cx) -> Option<Claim> {
+        match self.host.initial_files()? {
+            _ if self.is_import_chosen => Some(Claim::Operator),
+            InitialFiles { is_import: false, .. } => None,
+            _ => Some(if founding::is_requested(cx) { Claim::Program } else { Claim::Declared }),
+        }
     }
 
     /// Returns the placement of this node while its disk is blank.
     pub(in crate::server) fn offer(&self, cx: &Cx) -> Placement {
-        Placement::of_member(cx).offering(self.may_bootstrap(cx), self.host.initial_files())
+        let offer = Placement::of_member(cx).offering(cx.may_bootstrap(), self.host.initial_files());
+        offer.claiming(self.claim(cx))
     }
 }
 
@@ -62,15 +76,9 @@ impl Known {
     }
 
     fn describe(&self, obstacle: Obstacle, offers: &Offers, cx: &Cx) -> String {
-        let no_bootstrap = Setting::NoBootstrap.name_on(cx);
         match obstacle {
-            Obstacle::Forbidden => format!(
-                "no instance has the store's data, and an empty store is forbidden by {no_bootstrap} or {}. Start \
-                 the instances that have the data or a database to import, or restore a backup. If the \
-                 store is new and should start empty, as after a first `Streams::start`, deploy once \
-                 without that setting, or let the program call `allow_bootstrap`",
-                Setting::StartAlone.name_on(cx)
-            ),
+            Obstacle::Forbidden => founding::obstacle(cx)
+                .unwrap_or_else(|| "the first start of a store waits for a voter that may create it".into()),
             Obstacle::DataOnNonVoter(disk) => format!(
                 "{} has a backup or a database to import, but it is a non-voter and cannot found the store. Move \
                  the data to an instance without {}, and restart both",
@@ -87,24 +95,12 @@ impl Known {
                     )
                 };
                 format!(
-                    "cannot found the store, because the databases to import differ: {}. To choose one, set \
-                     {no_bootstrap} on all other instances, and not on the one that has it",
-                    Vec::from_iter(offers.imports().map(describe)).join(", ")
+                    "cannot found the store, because the databases to import differ: {}. To choose this \
+                     instance's, run `{}`. To choose another one, use its address",
+                    Vec::from_iter(offers.candidates().map(describe)).join(", "),
+                    founding::init_command(cx, &format!(" --import --kind {}", founding::quote(cx.kind())))
                 )
             }
-        }
-    }
-
-    /// Warns if the files of this founder replace others, which may be more recent.
-    fn warn_of_outgrown_files(&self, offers: &Offers, cx: &Cx) {
-        let others = Vec::from_iter(offers.outgrown_by(self.me).map(|disk| self.name(disk)));
-        if !others.is_empty() {
-            let text = format!(
-                "founding the store from the files of this node, because no others are larger. They replace \
-                 those of {}. If a more recent database is among them, restore its file `replaced-import-*`",
-                others.join(" and ")
-            );
-            log_line(cx, Level::Warn, LOG_TARGET, text);
         }
     }
 }
@@ -192,9 +188,11 @@ impl Server {
         let Some(founders) = blank.census(nodes, cx).founders().filter(|_| may_found) else {
             return self.existing_store_reason(cx).or_else(|| Some(self.first_start_reason(&offers, cx)));
         };
+        if !founding::ensure_cluster(cx) {
+            return Some("the first start of a store waits for the cluster to get its id".into());
+        }
         match blank.prepare_founding(&mut self.common, cx) {
             Ok(Founding::Prepared) => {
-                blank.known.warn_of_outgrown_files(&offers, cx);
                 let backup = blank.backup.take();
                 self.found_store(founders, backup, cx);
             }
@@ -238,8 +236,26 @@ impl Server {
         self.become_member(founders, DurableState::default(), None, cx);
     }
 
-    pub(crate) fn allow_bootstrap(&mut self) {
-        self.common.is_bootstrap_allowed = true;
+    /// Returns whether this node has files that can be chosen.
+    pub(crate) fn choose_import(&mut self, cx: &mut Cx) -> bool {
+        if self.phase.member().is_some() || self.common.host.initial_files().is_none() {
+            return false;
+        }
+        let is_blank = matches!(&self.phase, Phase::Blank(blank) if blank.founding == Founding::Unprepared);
+        if is_blank && !std::mem::replace(&mut self.common.is_import_chosen, true) {
+            self.reopen_blank_disk(cx);
+        }
+        self.common.is_import_chosen
+    }
+
+    /// Lets the cluster record the store once it has had a leader. Until then its first start can still be
+    /// given up and repeated, which needs the permission.
+    pub(in crate::server) fn report_holding(&self, cx: &Cx) {
+        match &self.phase {
+            Phase::Closed(_) => {}
+            Phase::Member(member) if member.has_had_leader() => founding::set_holding(cx, Holding::Data),
+            Phase::Blank(_) | Phase::Member(_) => founding::set_holding(cx, Holding::Blank),
+        }
     }
 
     /// Describes why the first start has stopped, if a store might start with the wrong data.

@@ -8,12 +8,13 @@
 //! | `Member` | `Closed` | The disk has failed: [`Server::on_fault`] |
 //! | `Closed` | `Closed` | Opening has failed, and is retried: [`Server::reopen_after`] |
 //! | `Blank` or `Member` | `Closed` | A restore replaces the data: [`Server::restore`] |
+//! | `Blank` | `Closed` | An operator has chosen its files: [`Server::reopen_blank_disk`] |
 //! | any | `Closed`, for good | The node stops with an error: [`Server::on_fault`] |
 
 mod clones;
 pub(super) mod diverged;
 pub(super) mod epoch;
-pub(super) mod founding;
+pub(crate) mod founding;
 pub(super) mod known;
 pub(super) mod loading;
 mod marks;
@@ -40,6 +41,7 @@ use crate::storage::progress::Remembered;
 use crate::storage::record::{DiskId, DurableState};
 use crate::support::logging::{log_line, warn_throttled, with_store_name};
 use crate::support::sync::lock;
+use devts::__private::founding::{is_data_foreign, record_file};
 use devts::__private::{Setting, name_turn, wait_for_unlisted_peers};
 use devts::Error;
 use devts::handlers::Reply;
@@ -50,7 +52,7 @@ use loading::{LOADING, watch_loading};
 use log::Level;
 use marks::Mark;
 use notes::Notes;
-use open::{Contents, Opened, explain, open_when_unlocked};
+use open::{Contents, Opened, explain, foreign_data, open_when_unlocked};
 use phase::{Blank, Closure, Fault, Phase};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -84,6 +86,9 @@ impl Server {
             let opened = open_when_unlocked(&self.common, cx);
             let opened = watch_loading(cx, &self.common.directory, &activity, opened).await?;
             let opened = opened.map_err(|error| explain(error, &self.common.directory))?;
+            if opened.has_had_leader() && is_data_foreign(cx) {
+                return Err(Error::msg(with_store_name(cx, foreign_data(&self.common.directory))));
+            }
             self.on_opened(opened, cx).map_err(|why| Error::msg(with_store_name(cx, why)))?;
             name_turn(cx, "contacting the store's peers");
             self.check_for_original(cx).await?;
@@ -104,7 +109,7 @@ impl Server {
     /// Resumes from the contents of a journal that has just been opened.
     fn on_opened(&mut self, opened: Opened, cx: &mut Cx) -> Result<(), String> {
         opened.log_contents(&self.common.directory, cx);
-        let Opened { journal, contents, remembered, notes, found_backup, .. } = opened;
+        let Opened { mut journal, contents, remembered, notes, found_backup, .. } = opened;
         let contents = contents?;
         let mut known = self.leave_phase(cx);
         let end_of_log = match &contents {
@@ -120,6 +125,7 @@ impl Server {
         }
         known.rollback.on_reopened(matches!(contents, Contents::Replica { .. }));
         self.common.replacement.found = found_backup;
+        journal.keep_record(record_file(cx));
         let journal = Arc::new(Mutex::new(journal));
         let backup = match contents {
             Contents::Nothing => None,
@@ -129,10 +135,12 @@ impl Server {
                 member.check_end_of_log(cx);
                 member.restart = Restart::new(&member.replica, cx.now());
                 self.enter_member_phase(member, *loaded, cx);
+                self.report_holding(cx);
                 return Ok(());
             }
         };
         self.phase = Phase::Blank(Box::new(Blank::new(known, journal, remembered, backup)));
+        self.report_holding(cx);
         Ok(())
     }
 
@@ -291,6 +299,12 @@ impl Server {
         cx.then(stored, reopen);
     }
 
+    /// Reopens a blank disk, so that it gets the id that its files now deserve.
+    fn reopen_blank_disk(&mut self, cx: &mut Cx) {
+        self.close(Closure::Starting, cx);
+        self.reopen_after(Duration::ZERO, cx);
+    }
+
     fn close(&mut self, reason: Closure, cx: &Cx) {
         let known = self.leave_phase(cx);
         self.phase = Phase::closed(reason, known);
@@ -307,8 +321,6 @@ impl Server {
                 blank.known
             }
             Phase::Member(member) => {
-                // Otherwise, a later loss of all disks would be taken for another first start.
-                self.common.is_bootstrap_allowed &= !member.has_had_leader();
                 let applied = member.replica.applied();
                 let mut map = member.replica.into_map();
                 discard(cx, std::mem::take(&mut map.machine));

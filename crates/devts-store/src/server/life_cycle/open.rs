@@ -84,7 +84,7 @@ pub(in crate::server) fn open_when_unlocked(
 fn draw_disk_id(common: &Common, cx: &mut Cx) -> NewDiskId {
     let files = common.host.initial_files();
     let id = NewDiskId::new(cx.wall(), cx.random(), files.map(|files| files.size));
-    if files.is_some_and(|files| files.is_import) { id.with_import(common.may_bootstrap(cx)) } else { id }
+    common.claim(cx).map_or(id, |claim| id.with_import(claim))
 }
 
 /// What the blocking thread needs.
@@ -201,6 +201,10 @@ impl Opener {
 }
 
 impl Opened {
+    pub(super) fn has_had_leader(&self) -> bool {
+        matches!(&self.contents, Ok(Contents::Replica { replica, .. }) if replica.last().term > 0)
+    }
+
     /// Logs what the directory holds. A wrong path or an unmounted volume looks like a new directory.
     pub(super) fn log_contents(&self, Directory { path, .. }: &Directory, cx: &Cx) {
         if self.has_lost_log {
@@ -227,6 +231,15 @@ impl Opened {
             log_line(cx, Level::Info, "devts", text);
         }
     }
+}
+
+/// Explains why a replica without a cluster id is refused by a cluster that has always had one.
+pub(super) fn foreign_data(Directory { path, .. }: &Directory) -> String {
+    format!(
+        "data in {}: it is from before this cluster was created, so it belongs to another one. Correct the \
+         seed addresses. To move this instance to this cluster instead, start it with an empty data directory",
+        path.display()
+    )
 }
 
 /// Adds advice to a storage error. An empty directory is better than a copy, which would be missing votes and

@@ -80,7 +80,7 @@ pub enum ChannelError {
 impl ChannelError {
     pub(super) fn new(refused: Refused, to: NodeId) -> ChannelError {
         match refused {
-            Refused::Full | Refused::Wait | Refused::StorageFull => ChannelError::Full,
+            Refused::Full | Refused::Wait | Refused::StorageFull | Refused::NoData => ChannelError::Full,
             Refused::Stopped => ChannelError::Stopped,
             Refused::NotMember => ChannelError::NotMember { to },
             Refused::TooLarge { len, max } => ChannelError::TooLarge { len, max },

@@ -23,12 +23,16 @@ pub enum TurnError {
     },
     /// The call was awaited in a handler, hook or closure of the same node, where it could never complete.
     Deadlock,
+    /// The node is [waiting for its data](crate::Builder::bootstrap), and has not got it within the join
+    /// timeout. The closure did not run.
+    NoData,
 }
 
 impl fmt::Display for TurnError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             TurnError::Stopped => f.write_str(error::STOPPED),
+            TurnError::NoData => f.write_str(error::NO_DATA),
             TurnError::Unacknowledged => f.write_str(error::UNSYNCED),
             TurnError::Panicked { text } => write!(f, "the turn panicked: {text}"),
             TurnError::Deadlock => f.write_str(

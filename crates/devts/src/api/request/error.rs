@@ -126,7 +126,9 @@ pub enum RequestError {
 impl RequestError {
     pub(super) fn new(refused: Refused, to: NodeId) -> RequestError {
         match refused {
-            Refused::Full | Refused::Wait | Refused::StorageFull => RequestError::Full { to },
+            Refused::Full | Refused::Wait | Refused::StorageFull | Refused::NoData => {
+                RequestError::Full { to }
+            }
             Refused::Stopped => RequestError::Stopped,
             Refused::NotMember => RequestError::NotMember { to },
             Refused::TooLarge { len, max } => RequestError::TooLarge { len, max },

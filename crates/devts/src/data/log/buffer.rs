@@ -74,6 +74,8 @@ pub(crate) enum TurnKind {
 pub(super) struct Buffer {
     /// This node's incarnation. `None` until it has joined.
     pub(super) me: Option<Life>,
+    /// Whether this process has stored a checkpoint.
+    pub(super) has_checkpoint: bool,
     pub(super) own_types: Vec<TypeEntry>,
     /// How many of `own_types` have been recorded.
     pub(super) types_written: usize,

@@ -109,6 +109,11 @@ impl Log {
         self.until(|buffer| buffer.durable >= last).await
     }
 
+    /// Waits until this process has stored a checkpoint. Returns `false` if the log is closed first.
+    pub(crate) async fn first_checkpoint(&self) -> bool {
+        self.until(|buffer| buffer.has_checkpoint).await
+    }
+
     /// Waits until the buffer is below its limit.
     pub(crate) async fn wait_for_capacity(&self) {
         self.until(Buffer::has_capacity).await;
@@ -215,6 +220,7 @@ impl Log {
     pub(crate) fn stored(&self, is_stored: bool) {
         self.change(|buffer| {
             buffer.storing -= 1;
+            buffer.has_checkpoint |= is_stored;
             if is_stored && buffer.storing == 0 {
                 buffer.skipped_in_state = buffer.skipped_at_cut;
             }

@@ -1,14 +1,12 @@
 //! Checks a backup against this node, and installs it.
 
 use super::Served;
-use crate::api::setting::Setting;
 use crate::api::state_hooks::Snapshot;
 use crate::api::state_type::Fields;
 use crate::dispatch::Dispatch;
 use crate::dispatch::encoding::encode_in_background;
 use crate::dispatch::unread::Incoming;
 use crate::message::backup::{BackupResponse, Mode, Report, SavedState};
-use crate::node_core::joining::JoinState;
 use crate::node_core::turn::{TurnMarker, guard};
 use crate::sync::on_disk;
 use crate::unread::Unread;
@@ -30,25 +28,7 @@ impl Dispatch {
             let encoded =
                 guard(TurnMarker::new(&self.core), || self.node.snapshot().and_then(Snapshot::encode));
             self.backups.initial = encoded.ok().and_then(Result::ok).map(|(state, _)| digest(&state));
-            self.warn_of_unexpected_first_start();
         }
-    }
-
-    /// The node starts anyway, or no release could add a node while bootstrap is forbidden.
-    fn warn_of_unexpected_first_start(&self) {
-        let JoinState { settings, may_start_alone, .. } = &self.core.joining;
-        if settings.may_bootstrap {
-            return;
-        }
-        let setting = if *may_start_alone { Setting::StartAlone } else { Setting::NoBootstrap };
-        let text = format!(
-            "starting with an empty state for `{}`, because neither the data directory nor a running node has \
-             one, although {} suggests that this is no first start. Unless this kind of node is new, its data \
-             is missing: check that the volume is mounted, or restore a backup",
-            self.core.kind,
-            setting.name_with(settings)
-        );
-        self.core.log_line(Level::Warn, "devts::node", text);
     }
 
     /// Returns whether the state has no data. A node that has never seen its initial state recognizes only

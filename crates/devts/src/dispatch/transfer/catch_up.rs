@@ -53,6 +53,7 @@ impl Dispatch {
     pub(in crate::dispatch) fn completes_state(&mut self, item: &Item) -> bool {
         let is_event_stream = matches!(item, Item::Types { .. }) || item.concerns_events();
         match item {
+            _ if self.is_blank() => false, // a recorded event would make its directory pass for one with data
             _ if self.transfer.catch_up.is_none() => is_event_stream && self.transfer.is_exchanging,
             Item::Events { origin, events, .. } => {
                 self.core.awaited.note_replay(self.scheduler.now()); // extends the timeout of the join

@@ -9,6 +9,7 @@
 //! | module | job |
 //! |---|---|
 //! | [`receiver`], [`received`] | request snapshots, and restore or merge them |
+//! | [`blank`] | keeps a node without data from starting empty |
 //! | [`catch_up`] | replaces the snapshot of a restart with the events that the node has missed |
 //! | [`donor`] | answers the requests of other members |
 //! | [`gaps`] | starts a search for missing events, and reports those that no member has |
@@ -19,6 +20,7 @@
 //! | [`joiners`] | which of several joiners without a state waits for which |
 //! | [`compare`], [`queued`] | whether a snapshot can be taken without losing events |
 
+mod blank;
 mod candidates;
 mod catch_up;
 mod compare;

@@ -136,7 +136,11 @@ impl Dispatch {
     /// from disk is known to be complete. A recovered state can be incomplete because the previous process
     /// may have stopped before it received all events.
     async fn complete(&mut self, mut donors: Vec<Life>) {
-        let is_complete = self.is_complete() && self.unread.is_empty() && !self.transfer.join.was_away;
+        if self.must_wait_for_data() {
+            return self.wait_for_data();
+        }
+        let is_complete =
+            !self.is_blank() && self.is_complete() && self.unread.is_empty() && !self.transfer.join.was_away;
         if donors.is_empty() || !self.hooks.restore || is_complete {
             return self.finish(Purpose::Join, false).await;
         }
@@ -337,6 +341,9 @@ impl Dispatch {
 
     /// Completes the search and resumes the paused handlers.
     pub(super) async fn finish(&mut self, purpose: Purpose, restored: bool) {
+        if purpose == Purpose::Join && !restored && self.must_not_start_empty() {
+            return self.wait_for_data();
+        }
         self.transfer.search = None;
         self.core.awaited.end();
         let is_first_start = !self.has_state();
@@ -360,6 +367,7 @@ impl Dispatch {
                     if skipped || is_first_start {
                         self.checkpoint();
                     }
+                    self.record_first_state();
                     self.report_state_gaps(self.event_set.gaps.iter().collect()).await;
                 }
             }

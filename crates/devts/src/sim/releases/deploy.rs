@@ -20,7 +20,6 @@ impl Fleet<'_> {
     ) -> Result<(), Broken> {
         self.start(&(0..self.releases.instances).map(MachineId).collect::<Vec<_>>(), Version::Old);
         self.until_all_work().await?;
-        self.bootstrapped.insert(Version::Old);
         let first_keys = self.clients.acknowledged_keys();
         self.hosts.schedule(plan, self.faults_end_at);
         for rollout in script {
@@ -36,10 +35,6 @@ impl Fleet<'_> {
             self.until_all_can_serve().await?;
             if matches!(rollout, Rollout::Restart { to: Version::Old, .. }) {
                 self.check_rollback(&first_keys).await?;
-            }
-            let is_upgraded = self.instances.values().all(|instance| instance.version == Version::New);
-            if is_upgraded && self.objections(Process::ready).is_empty() {
-                self.bootstrapped.insert(Version::New);
             }
         }
         self.run_for(self.faults_end_at.saturating_sub(self.world.now())).await?;

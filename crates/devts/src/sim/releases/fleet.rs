@@ -10,7 +10,7 @@ use crate::sim::cluster::PORT;
 use crate::sim::failure::Broken;
 use crate::sim::recorder::Recorder;
 use devts_sim::{Machine, MachineId, Rng, World};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The DNS name that resolves to all instances.
@@ -28,8 +28,6 @@ pub(super) struct Fleet<'a> {
     /// Picks the instance for each write.
     pub(super) balancer: Rng,
     pub(super) next_write_at: Option<Duration>,
-    /// The releases that have created their stores, and therefore start with `DEVTS_BOOTSTRAP=never`.
-    pub(super) bootstrapped: BTreeSet<Version>,
     /// Whether the instances have yet to see each other after an outage. Load alone never sets it.
     pub(super) is_recovering: bool,
     pub(super) faults_end_at: Duration,
@@ -120,8 +118,7 @@ impl Fleet<'_> {
                 self.recorder.note(&format!("{instance} starts"));
                 self.recorder.count(|counts| counts.starts += 1);
                 let machine = self.hosts.boot(*id);
-                let may_bootstrap = !self.bootstrapped.contains(&instance.version);
-                let process = new_process(&machine, self.releases.instances, may_bootstrap);
+                let process = new_process(&machine, self.releases.instances);
                 let start =
                     if instance.version == Version::Old { self.releases.old } else { self.releases.new };
                 instance.launch(machine, process, start, self.world.tracer());
@@ -146,13 +143,12 @@ impl Fleet<'_> {
     }
 }
 
-fn new_process(machine: &Machine, instances: usize, may_bootstrap: bool) -> Process {
+fn new_process(machine: &Machine, instances: usize) -> Process {
     let variables = [
         ("DEVTS_SEEDS", format!("{SEED_NAME}:{PORT}")),
         ("DEVTS_EXPECT", instances.to_string()),
         ("DEVTS_BIND", format!("{}:{PORT}", machine.ip())),
         ("DEVTS_DATA", "data".into()),
-        ("DEVTS_BOOTSTRAP", if may_bootstrap { "auto" } else { "never" }.into()),
     ];
     Process::from_vars(variables).expect("the variables are valid").with_runtime(machine.clone())
 }

@@ -27,7 +27,6 @@ use fleet::Fleet;
 use hosts::Hosts;
 use release::{Start, start};
 use script::Rollout;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The default length of the fault injection phase.
@@ -164,7 +163,6 @@ impl Releases {
                 clients: Clients::default(),
                 balancer,
                 next_write_at: Some(Duration::ZERO),
-                bootstrapped: BTreeSet::new(),
                 is_recovering: false,
                 faults_end_at: options.lasting().max(plan.ends()),
                 settling: options.settling(self.instances),
