@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::kinds;
 use crate::nodes::Nodes;
 use crate::output::Lines;
-use devts::__private::RequiredCredential;
+use devts::__private::{RequiredCredential, founding};
 use devts::closures::{App, AppNode};
 use devts::errors::{JoinError, Refusal};
 use devts::process::{security_from_env, variable};
@@ -106,6 +106,11 @@ impl Access {
         Duration::from_secs(self.timeout)
     }
 
+    /// Fails if `--via` is given, for a command that would otherwise ignore it.
+    pub(crate) fn refuse_via(&self, advice: &str) -> Result<(), Failure> {
+        self.via.as_ref().map_or(Ok(()), |_| Err(Failure::usage(format!("`--via` does not apply: {advice}"))))
+    }
+
     /// Joins the cluster, runs the command, and leaves.
     pub(crate) async fn run_as_guest(
         &self,
@@ -123,8 +128,10 @@ impl Access {
         let checked = async |guest: &Guest| {
             if let Some(via) = &self.via {
                 let known = Nodes::of(guest).await?.list; // with the nodes that are down
-                if !known.iter().any(|node| node.kind == *via) {
-                    return Err(no_such_kind("the cluster", known.iter().map(|node| &*node.kind)));
+                let record = founding::record(guest);
+                let kinds = || known.iter().map(|node| &*node.kind).chain(record.kinds_with_data());
+                if !kinds().any(|kind| kind == via) {
+                    return Err(no_such_kind("the cluster", kinds()));
                 }
             }
             command(guest).await

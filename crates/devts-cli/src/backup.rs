@@ -4,6 +4,7 @@ use crate::access::{Access, Guest};
 use crate::failure::Failure;
 use crate::files::{self, AtomicFile};
 use crate::output::note;
+use devts::__private::founding::quote;
 use devts::errors::RequestError;
 use devts::toolkit::unblock_disk;
 use devts_nodes::backup::{self, BackupError, Backups};
@@ -16,8 +17,8 @@ use std::pin::pin;
 /// Back up the sessions, maps, queues, leases, state machines and node states of a cluster to a file
 ///
 /// The file covers all `Kv` and `Store` nodes and all other nodes with a data directory, or only the kind
-/// given with `--via`. The command prints to stderr what the file contains, and which node kinds it omits.
-/// `devts restore` restores it.
+/// given with `--via`. If one of them is missing, the command fails and leaves an existing file as it is. It
+/// prints to stderr what the file contains. `devts restore` restores it.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Backup {
     #[command(flatten)]
@@ -28,10 +29,6 @@ pub(crate) struct Backup {
     /// Read each store from its most recent running replica. This needs no quorum, but may miss writes
     #[arg(long)]
     stale: bool,
-    /// Exit with 7 if the file may be missing data: a state is INCOMPLETE, a second store has data, or a kind
-    /// is left out because its nodes do not respond or have all been stopped. The file is written anyway
-    #[arg(long)]
-    strict: bool,
 }
 
 impl Backup {
@@ -67,7 +64,6 @@ impl Backup {
         }
         let backup = taken.map_err(|error| self.cannot_take(error))?;
         let contents = backup.to_string();
-        let missing = backup.kinds_with_missing_data().to_vec();
         let path = self.file.clone();
         let written = unblock_disk(guest, move || match (atomic, spool) {
             (Some(atomic), _) => atomic.commit(),
@@ -77,12 +73,6 @@ impl Backup {
         written.await.map_err(|error| self.cannot_write(error))?;
         // The backup itself may have gone to stdout.
         contents.lines().for_each(note);
-        if self.strict && !missing.is_empty() {
-            let kinds = missing.join("`, `");
-            return Err(Failure::degraded(format!(
-                "the backup is written, but may be missing data of `{kinds}`"
-            )));
-        }
         Ok(())
     }
 
@@ -104,9 +94,11 @@ impl Backup {
                 ))
             }
             BackupError::File { why } => self.cannot_write(why),
-            BackupError::Down { .. } => Failure::not_found(format!(
-                "cannot take a backup: {error}. If you have removed that kind from the program, backups \
-                 omit it once its last node has stopped gracefully, or by default 24 h after it was killed"
+            BackupError::Down { kind } => Failure::not_found(format!(
+                "cannot take a backup: {error}. If you have removed that kind from the program, run \
+                 `devts retire {} {}`",
+                quote(&self.access.address),
+                quote(kind)
             )),
             _ => explain(error).context("cannot take a backup"),
         }

@@ -15,7 +15,7 @@ Exit codes:
   4  node or key not found
   5  lost the connection to all members
   6  the key's version does not match --if-version
-  7  `store status`: a store works, but needs attention. `backup --strict`: data may be missing
+  7  `store status`: a store works, but needs attention. `init`: a kind is still waiting
   8  `store status`: a store has no leader, so its writes fail";
 
 /// The exit codes for failures. Clap uses the same code for invalid arguments.

@@ -9,6 +9,7 @@ mod changes;
 mod completions;
 mod failure;
 mod files;
+mod init;
 mod instances;
 mod json_value;
 mod keygen;
@@ -21,6 +22,7 @@ mod nodes;
 mod output;
 mod queue;
 mod restore;
+mod retire;
 mod stats;
 mod store;
 mod store_lead;
@@ -50,6 +52,7 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    Init(init::Init),
     Members(members::Members),
     Why(why::Why),
     Stats(stats::Stats),
@@ -60,6 +63,7 @@ enum Command {
     Stream(stream::Stream),
     Backup(backup::Backup),
     Restore(restore::Restore),
+    Retire(retire::Retire),
     Store(store::Store),
     Emit(call::Emit),
     Request(call::Request),
@@ -71,6 +75,7 @@ enum Command {
 
 fn main() -> ExitCode {
     let result = match Arguments::parse().command {
+        Command::Init(init) => block_on(init.run()),
         Command::Members(members) => block_on(members.run()),
         Command::Why(why) => block_on(why.run()),
         Command::Stats(stats) => block_on(stats.run()),
@@ -81,6 +86,7 @@ fn main() -> ExitCode {
         Command::Stream(stream) => block_on(stream.run()),
         Command::Backup(backup) => block_on(backup.run()),
         Command::Restore(restore) => block_on(restore.run()),
+        Command::Retire(retire) => block_on(retire.run()),
         Command::Store(store) => block_on(store.run()),
         Command::Emit(emit) => block_on(emit.run()),
         Command::Request(request) => block_on(request.run()),

@@ -7,7 +7,6 @@ use crate::files;
 use crate::output::{json, line, note};
 use devts::rt::PacedWriter;
 use devts_nodes::backup::{Backup, RestoredMap};
-use devts_nodes::store::Store;
 use futures_util::future::{Either, select};
 use serde_json::json;
 use std::fs::File;
@@ -18,9 +17,6 @@ use std::pin::pin;
 /// The size of the pieces in which a pipe is buffered.
 const PIECE: u64 = 1 << 20;
 
-const COPY_WARNING: &str = "if this is a copy of a store that still runs, give it its own cluster name or key. \
-    Otherwise one wrong seed address lets the copy supersede the original";
-
 const INTERRUPTED: &str = "interrupted before the restore was complete. Nothing has been changed, unless the \
     line above lists the parts that are left";
 
@@ -29,7 +25,8 @@ const NEWER_KEYS: &str =
 
 /// Restore a file of `devts backup` into a running cluster
 ///
-/// Start all instances first. They need not be ready. The command restores every node kind in the file, or
+/// Start all instances first. On empty instances, the command creates a new cluster in place of `devts init`.
+/// It restores every node kind in the file, or
 /// only the kind given with `--via`, and returns once each store has a leader. It checks all kinds before it
 /// changes any, and if it stops after that, it prints which ones are left.
 #[derive(clap::Args, Debug)]
@@ -110,9 +107,6 @@ impl Restore {
         }
         if self.replace && !restored.maps.is_empty() {
             note(NEWER_KEYS);
-        }
-        if restored.kinds.iter().any(|kind| Store::is_kind(kind)) {
-            note(COPY_WARNING);
         }
         if !self.access.json {
             return restored.to_string().lines().try_for_each(line);

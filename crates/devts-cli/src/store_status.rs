@@ -3,9 +3,11 @@
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
 use crate::nodes::Nodes;
-use crate::output::{json, line};
+use crate::output::{json, line, note};
 use crate::store_tables::render;
 use crate::terminal;
+use devts::__private::founding;
+use devts::Member;
 use devts::remote::NodeState;
 use devts_nodes::store::Store;
 use devts_nodes::store::internal::{Health, StoreOverview, status_within};
@@ -37,6 +39,8 @@ impl StoreStatus {
     async fn check(&self, guest: &Guest) -> Result<(), Failure> {
         let stores = self.overviews(guest).await?;
         let worst = stores.iter().max_by_key(|store| store.health);
+        let waiting = waiting_nodes(guest).await;
+        waiting.iter().for_each(|(kind, reason)| note(format!("`{kind}` is waiting: {reason}")));
         let worst = worst.ok_or_else(|| Failure::not_found("the cluster has no such `Store` node"))?;
         let printed = if self.access.json { json(&stores) } else { line(render(&stores, guest.wall())) };
         // A reader that has closed the pipe must not turn a failed health check into a success.
@@ -66,7 +70,7 @@ impl StoreStatus {
         }
     }
 
-    /// Includes the stores whose nodes have all failed, which a health check must not overlook.
+    /// Includes the stores of which no node runs, which a health check must not overlook.
     async fn overviews(&self, guest: &Guest) -> Result<Vec<StoreOverview>, Failure> {
         let query = || status_within(guest, self.access.timeout().min(MAX_RESPONSE_TIME));
         let mut responses = query().await;
@@ -75,16 +79,26 @@ impl StoreStatus {
             responses = query().await;
         }
         let mut stores = StoreOverview::of_all(&responses);
-        let mut failed = BTreeMap::<String, BTreeSet<_>>::new();
-        for node in Nodes::of(guest).await?.list {
-            let is_shown = stores.iter().any(|store| store.kind == node.kind);
-            if node.state == NodeState::Down && Store::is_kind(&node.kind) && !is_shown {
-                failed.entry(node.kind).or_default().insert(node.address);
+        let nodes = Nodes::of(guest).await?.list;
+        for kind in founding::record(guest).kinds_with_data().filter(|kind| Store::is_kind(kind)) {
+            if stores.iter().all(|store| store.kind != kind) {
+                let failed = nodes.iter().filter(|node| node.kind == kind && node.state == NodeState::Down);
+                stores.push(StoreOverview::of_stopped(
+                    kind,
+                    BTreeSet::from_iter(failed.map(|node| node.address)),
+                ));
             }
         }
-        stores
-            .extend(failed.into_iter().map(|(kind, addresses)| StoreOverview::of_stopped(&kind, addresses)));
         stores.retain(|store| guest.via.as_ref().is_none_or(|kind| *kind == store.kind));
         Ok(stores)
     }
+}
+
+/// Returns why maps and persistent nodes are waiting for their data. A store reports that in its status.
+async fn waiting_nodes(guest: &Guest) -> BTreeMap<String, String> {
+    let is_selected = |member: &Member| guest.via.as_ref().is_none_or(|kind| *kind == member.kind);
+    let is_wanted = |member: &Member| !member.ready && !Store::is_kind(&member.kind) && is_selected(member);
+    let survey = guest.with_timeout(MAX_RESPONSE_TIME, founding::survey(guest, is_wanted)).await;
+    let (nodes, _) = survey.unwrap_or_default();
+    nodes.into_iter().filter_map(|node| Some((node.member.kind, node.obstacle?))).collect()
 }

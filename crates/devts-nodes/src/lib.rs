@@ -119,6 +119,8 @@
 
 pub mod backup;
 mod compat;
+#[doc(hidden)]
+pub mod creation;
 mod hub;
 mod hub_handle;
 mod kv;

@@ -20,8 +20,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Clone)]
 pub struct Backup {
     pub(super) archive: Archive,
-    /// See [`Backup::kinds_with_missing_data`].
-    pub(super) missing: Vec<String>,
 }
 
 // A backup only reads its file, so a panic cannot leave it inconsistent.
@@ -85,8 +83,8 @@ impl Backups {
 }
 
 impl Backup {
-    fn read(archive: Archive) -> Backup {
-        Backup { archive, missing: Vec::new() }
+    pub(super) fn read(archive: Archive) -> Backup {
+        Backup { archive }
     }
 
     /// Checks the contents of a backup file, which any release may have written.
@@ -114,16 +112,10 @@ impl Backup {
         self.archive.sections.iter().map(Part::of).chain(states).collect()
     }
 
-    /// Returns the node kinds that may have had data, but are not included, and those whose state has gaps.
+    /// Returns the node kinds that are not included, because they keep no data or were not selected, and
+    /// those whose state has gaps.
     pub fn omitted(&self) -> Vec<Omitted> {
         self.archive.omitted.iter().cloned().map(|(kind, reason)| Omitted { kind, reason }).collect()
-    }
-
-    /// Returns the selected kinds that may have more data than the backup, for `devts backup --strict`. A
-    /// file does not record them, so this is empty unless the backup has just been taken.
-    #[doc(hidden)]
-    pub fn kinds_with_missing_data(&self) -> &[String] {
-        &self.missing
     }
 }
 

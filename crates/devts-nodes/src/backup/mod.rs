@@ -1,7 +1,7 @@
 //! Backs up and restores the data of a cluster, and recovers a store that has lost its quorum.
 //!
-//! [`Backups`] does what the commands `devts backup`, `devts restore`, `devts store recover` and
-//! `devts store reinstate` do. A backup covers the maps of the [`Kv`](crate::Kv) nodes, which include the
+//! [`Backups`] does what the commands `devts backup`, `devts restore`, `devts retire`,
+//! `devts store recover` and `devts store reinstate` do. A backup covers the maps of the [`Kv`](crate::Kv) nodes, which include the
 //! sessions and the named maps, and every [`Store`](crate::store::Store) with its map, leases and state
 //! machine, such as the job queues. It also covers the state of each of your own nodes that has a
 //! [data directory](devts::Builder::data).
@@ -23,11 +23,6 @@
 //! would otherwise start empty, it refuses to start. `Services` also looks in `DEVTS_DATA` itself and in
 //! `kv`. A `Store` that you open yourself only warns about a file `backup` in the parent of its directory.
 //!
-//! # What `devts backup` omits
-//!
-//! A kind whose nodes have all stopped gracefully is left out, and the command lists it as omitted. It fails
-//! instead if that leaves no store, although the cluster had one, or no data at all.
-//!
 //! # Large stores
 //!
 //! The commands stream a store in pieces, so a `DiskMachine` can be far larger than the memory of any
@@ -43,7 +38,7 @@
 //!   journal of a store, do not fit on one of these disks. A `DiskMachine` needs further space to install its
 //!   copy, and so does a map. If a node stops because its disk is full, free some space and restart it. Each
 //!   node deletes its copy once it has caught up, or 30 s after a restore has failed.
-//! - **On new machines,** set `DEVTS_BOOTSTRAP=never`. No node then has a replica, so only one gets a copy.
+//! - **On new machines,** no node has a replica, so only one gets a copy.
 //! - **A pipe,** such as `/dev/stdout`, is buffered in a file in `TMPDIR`, or in memory if that is full or
 //!   not writable.
 //!
@@ -66,8 +61,8 @@
 //! 1. Stop all instances.
 //! 2. In each store's directory that has a file `backup.received`, keep the set of files `replaced-ID-*` that
 //!    was modified last, according to `ls -t`. `ID` has 16 hex digits, and says nothing about the age. Move
-//!    the store's other files away, including `backup.received`. Leave the files of a disk machine as they
-//!    are.
+//!    the store's other files away, including `backup.received`. Leave `devts.cluster` and the files of a disk
+//!    machine as they are.
 //! 3. Remove the prefix `replaced-ID-` from their names, and start the instances.
 //! 4. If an instance stops because its machine has `the data of another store`, it had installed the backup.
 //!    Move the files of its disk machine away, and start it again.
@@ -77,15 +72,9 @@
 //! # Backing up your own nodes
 //!
 //! The state comes from the replica that is missing the fewest events. It includes the events that the
-//! responding replicas emitted before the command, unless you pass `--stale`. In two cases the command
-//! succeeds with a warning, which is also logged and kept in the file:
-//!
-//! - **`INCOMPLETE`:** even the best replica has gaps, or has dropped fields that it could not read.
-//! - **`NOT BACKED UP`:** no node of a kind responds, so it is unknown whether they have data. With
-//!   `--via KIND` this is an error.
-//!
-//! With `--strict`, the command keeps the file, and exits with the code 7 after either warning. It also does
-//! so if it omits a kind whose nodes have all stopped, or the data of a second store.
+//! responding replicas emitted before the command, unless you pass `--stale`. If even the best replica has gaps, or has
+//! dropped fields that it could not read, no node has more. The command then succeeds with the warning
+//! `INCOMPLETE`, which is also logged and kept in the file.
 //!
 //! # Restoring your own nodes
 //!
@@ -113,6 +102,7 @@ mod error;
 mod file;
 mod outstanding;
 mod progress;
+mod record;
 mod recover;
 mod reinstate;
 mod replace;

@@ -110,7 +110,8 @@ fn uploads_of<'a>(stores: &[Replacement<'a>]) -> Vec<Uploaded<'a>> {
 impl Backups {
     /// Restores a backup into a running cluster that has no data yet, and waits until its stores can serve.
     ///
-    /// The stores may be waiting for their first start, or be empty. Keys that a `Kv` already has, or has
+    /// On instances that wait for `devts init`, this creates the cluster, with a new id. Otherwise the stores
+    /// may be waiting for their data, or be empty. Keys that a `Kv` already has, or has
     /// deleted, are left as they are. TTLs keep their original deadlines. [Streams](crate::streams) are
     /// replaced even if they have messages. A node of your own that has data merges the backup into its
     /// state.
@@ -152,6 +153,7 @@ impl Backups {
             let parts = self.read_parts(backup, overwrite).await?;
             let kinds = parts.kinds();
             let Parts { mut states, maps, stores, skipped } = parts;
+            self.admit_restore(backup, &kinds, &skipped).await?;
             // This comes first, because the trial of a store can cost a follower its state.
             let mut installations = self.check_cluster(&mut states, &maps, &stores, overwrite).await?;
             let mut replacements = self.prepare_stores(&stores).await?;
@@ -166,11 +168,15 @@ impl Backups {
             let mut restored = Restored { kinds, skipped, ..Restored::default() };
             for (state, installation) in states.into_iter().zip(installations) {
                 restored.merged.extend(installation.is_merge().then(|| state.kind.clone()));
+                let kind = state.kind.clone();
                 self.try_to_keep_uploads(&uploads, self.restore_state(state, installation)).await?;
+                self.try_to_keep_uploads(&uploads, self.complete_restore(&kind)).await?;
                 outstanding.complete_next();
             }
             for map in maps {
-                restored.add_map(self.try_to_keep_uploads(&uploads, self.restore_map(map, overwrite)).await?);
+                let map = self.try_to_keep_uploads(&uploads, self.restore_map(map, overwrite)).await?;
+                self.try_to_keep_uploads(&uploads, self.complete_restore(&map.kind)).await?;
+                restored.add_map(map);
                 outstanding.complete_next();
             }
             while !replacements.is_empty() {

@@ -5,15 +5,10 @@ use super::error::BackupError;
 use super::survey::{SurveyedNode, newest};
 use devts::NodeId;
 
-/// The replica that a store is downloaded from.
-pub(super) struct Source {
-    pub(super) node: NodeId,
-    /// A warning, if another store of the same kind has data, which the backup does not include.
-    pub(super) other_store: Option<String>,
-}
-
 impl Backups {
-    pub(super) async fn choose_source(&self, kind: &str, is_stale: bool) -> Result<Source, BackupError> {
+    /// A backup can hold only one store of a kind. The data of a second one fails it, unless the caller has
+    /// asked for a part.
+    pub(super) async fn choose_source(&self, kind: &str, is_stale: bool) -> Result<NodeId, BackupError> {
         let (node, nodes) = if is_stale {
             let nodes = self.survey(kind).await?;
             (self.newest_replica(kind, &nodes)?, nodes)
@@ -21,7 +16,12 @@ impl Backups {
             let node = self.ready_replica(kind).await?;
             (node, self.survey_responsive(kind, node).await)
         };
-        Ok(Source { node, other_store: describe_other_store(kind, node, &nodes) })
+        match describe_other_store(kind, node, &nodes) {
+            Some(why) if !is_stale && self.only.is_none() => return Err(BackupError::Refused { why }),
+            Some(warning) => self.warn(&warning),
+            None => {}
+        }
+        Ok(node)
     }
 
     /// Returns the node with the most recent data. If the cluster has two stores of this kind, it considers
@@ -47,8 +47,8 @@ fn describe_other_store(kind: &str, source: NodeId, nodes: &[SurveyedNode]) -> O
     };
     let other = data_of_other_store(reference, nodes)?;
     Some(format!(
-        "`{kind}` has more than one store, and the backup has only that of the instance at {}. The instance at \
-         {} has another one: back that up with `--stale`, or reset it if it is obsolete",
+        "`{kind}` has more than one store, and a backup can have only that of the instance at {}. The instance at \
+         {} has another one: back up each with `--stale`, and reset the one that is obsolete",
         source.member.address, other.member.address
     ))
 }

@@ -1,4 +1,4 @@
-//! Takes a backup of all node kinds, and lists the kinds that it leaves out.
+//! Takes a backup of all node kinds that the cluster has recorded, or that are running.
 
 use super::client::{Backups, is_map_or_store};
 use super::error::BackupError;
@@ -6,30 +6,14 @@ use super::file::Backup;
 use super::progress::Progress;
 use crate::hub::node::Hub;
 use crate::kv::backup::{Export, SavedEntry};
-use devts::__private::ErasedFuture;
+use devts::__private::{ErasedFuture, founding};
 use devts::errors::RequestError;
-use devts::membership::GUEST;
-use devts::remote::{KnownNode, NodeState};
 use devts::rt::File;
 use devts::{Node, NodeId};
 use devts_store::internal::resume::through_outage;
 use devts_store::internal::{ArchiveWriter, Section};
 use futures_util::future::join;
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
-/// The number of old instances that are queried for the nodes that are down, if the first ones do not
-/// respond.
-const MAX_QUERIED: usize = 3;
-
-/// Whether a kind has a running node, or else how its last node has gone.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum KindState {
-    /// The last node has left gracefully, as it does when a service stops using the kind.
-    Left,
-    Down,
-    Running,
-}
+use std::collections::BTreeSet;
 
 /// The node kinds of a cluster, divided by whether a backup includes them.
 struct Selection {
@@ -39,30 +23,19 @@ struct Selection {
     others: Vec<String>,
     /// Each with the reason.
     omitted: Vec<(String, String)>,
-    /// Those of `omitted` that may have data.
-    missing: Vec<String>,
-}
-
-/// Returns how long ago a node departed, or the maximum if it did so before the queried member joined.
-fn absence(node: &KnownNode) -> Duration {
-    if matches!(node.state, NodeState::Member | NodeState::Suspected) {
-        return Duration::ZERO;
-    }
-    node.gone_for.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()).unwrap_or(Duration::MAX)
 }
 
 impl Backups {
     /// Takes a backup in memory. Each store includes every write that was acknowledged before the call.
     ///
     /// The kinds are read one after the other, and a `Kv` in pages, while the cluster keeps serving.
-    /// [`Backup::omitted`] names the node kinds that are left out. That includes your own nodes if none of
-    /// them responds, which is also logged. If the cluster has two stores of one kind, this backs up only one
-    /// of them. It logs a warning if the other store has data, unless its nodes take over 2 s to respond.
+    /// [`Backup::omitted`] names the running kinds that keep no data.
     ///
     /// # Errors
     ///
-    /// Fails if a store has no quorum, or if the last node of a `Kv` or `Store` has failed.
-    /// [`only`](Backups::only) then backs up the other kinds one by one.
+    /// Fails unless it can read every kind of which the cluster has had data, and that has not been
+    /// [retired](Backups::retire). That includes a kind of which no node runs, a store without a quorum, and
+    /// a second store of one kind that has data. [`only`](Backups::only) then backs up the kinds one by one.
     pub async fn take(&self) -> Result<Backup, BackupError> {
         self.take_all(false, None).await
     }
@@ -121,11 +94,10 @@ impl Backups {
         file: Option<Box<dyn File>>,
     ) -> ErasedFuture<'_, Result<Backup, BackupError>> {
         ErasedFuture::new(async move {
-            let Selection { included, others, mut omitted, mut missing } = self.select_kinds().await?;
+            let Selection { included, others, mut omitted } = self.select_kinds();
             let mut states = Vec::new();
             for kind in others {
                 let taken = self.take_state(&kind, is_stale).await?;
-                missing.extend(taken.is_missing_data.then(|| kind.clone()));
                 omitted.extend(taken.omission.map(|reason| (kind.clone(), reason)));
                 states.extend(taken.saved.map(|saved| (kind, saved)));
             }
@@ -139,47 +111,26 @@ impl Backups {
                     self.add_map(writer, kind).await?
                 } else {
                     let source = self.choose_source(&kind, is_stale).await?;
-                    let writer = self.add_store(writer, kind.clone(), source.node, is_stale).await?;
-                    if let Some(warning) = source.other_store {
-                        self.warn(&warning);
-                        missing.push(kind);
-                    }
-                    writer
+                    self.add_store(writer, kind, source, is_stale).await?
                 };
             }
             for (kind, saved) in states {
                 writer = self.with_file(move || writer.add_state(kind, &saved).map(|()| writer)).await?;
             }
-            Ok(Backup { archive: self.with_file(move || writer.finish(omitted)).await?, missing })
+            Ok(Backup::read(self.with_file(move || writer.finish(omitted)).await?))
         })
     }
 
-    async fn select_kinds(&self) -> Result<Selection, BackupError> {
-        let kinds = self.known_kinds().await?;
-        let has_store = !self.store_kinds().is_empty();
-        let has_map = kinds.iter().any(|(kind, state)| {
-            *state == KindState::Running && Section::is_map_kind(kind) && self.includes(kind)
-        });
-        let mut included = Vec::new();
-        let mut omitted = Vec::new();
-        let mut missing = Vec::new();
-        for (kind, state) in kinds {
-            let is_map = Section::is_map_kind(&kind);
-            let reason = match state {
-                _ if kind == GUEST || kind.split('#').next() == Some(Hub::kind()) => continue, // they store nothing
-                KindState::Left if !self.includes(&kind) => continue,
-                _ if !self.includes(&kind) => Some("another kind was selected"),
-                KindState::Left if has_store || is_map && has_map || !is_map_or_store(&kind) => {
-                    missing.push(kind.clone());
-                    Some("all its nodes have stopped")
-                }
-                _ => None,
-            };
-            match reason {
-                Some(reason) => omitted.push((kind, reason.into())),
-                None => included.push(kind),
-            }
-        }
+    fn select_kinds(&self) -> Selection {
+        let record = founding::record(&self.cluster);
+        let view = self.cluster.view();
+        // Guests and hubs store nothing.
+        let running = view.iter().filter(|member| !member.is_guest()).map(|member| member.kind.as_str());
+        let running = running.filter(|kind| kind.split('#').next() != Some(Hub::kind()));
+        let kinds = BTreeSet::from_iter(record.kinds_with_data().chain(running).map(String::from));
+        let (included, unselected): (Vec<_>, Vec<_>) =
+            kinds.into_iter().partition(|kind| self.includes(kind));
+        let omitted = unselected.into_iter().map(|kind| (kind, "another kind was selected".into())).collect();
         let (mut included, others): (Vec<_>, _) =
             included.into_iter().partition(|kind| is_map_or_store(kind));
         // A store that finds no section of its kind restores the first one, and 0.1.0 always does.
@@ -188,46 +139,7 @@ impl Backups {
             let first = self.members(kind).into_iter().next();
             (Section::is_map_kind(kind), first.map(|member| member.address) != Some(self.preferred))
         });
-        Ok(Selection { included, others, omitted, missing })
-    }
-
-    /// Returns all node kinds that the cluster remembers, so that a kind that is down is not overlooked.
-    async fn known_kinds(&self) -> Result<BTreeMap<String, KindState>, BackupError> {
-        let view = self.cluster.view();
-        let mut kinds: BTreeMap<_, _> =
-            view.iter().map(|member| (member.kind.clone(), KindState::Running)).collect();
-        let mut nodes = self.known_nodes().await?;
-        // Where the order is unknown, a failed node counts as the last, so that a crash is never mistaken
-        // for a retirement.
-        nodes.sort_by_key(|node| (absence(node), node.state == NodeState::Left));
-        for node in nodes {
-            let state = if node.state == NodeState::Left { KindState::Left } else { KindState::Down };
-            kinds.entry(node.kind).or_insert(state);
-        }
-        Ok(kinds)
-    }
-
-    /// Returns the nodes that the oldest responding instance remembers. An instance can only order the
-    /// departures that it has seen, and the oldest one has seen the most.
-    async fn known_nodes(&self) -> Result<Vec<KnownNode>, BackupError> {
-        let view = self.cluster.view();
-        let mut members: Vec<_> = view.iter().filter(|member| !member.is_guest()).collect();
-        members.sort_by_key(|member| member.boot);
-        let mut addresses = BTreeSet::new();
-        members.retain(|member| {
-            addresses.insert(member.address)
-                && (addresses.len() <= MAX_QUERIED || member.address == self.preferred)
-        });
-        let Some((last, earlier)) = members.split_last() else { return Err(BackupError::NoNodes) };
-        let query_each = || async {
-            for member in earlier {
-                if let Ok(nodes) = self.cluster.nodes_of(member.id).await {
-                    return Ok(nodes);
-                }
-            }
-            self.cluster.nodes_of(last.id).await
-        };
-        through_outage(&self.cluster, query_each).await.map_err(BackupError::request(&last.kind))
+        Selection { included, others, omitted }
     }
 
     async fn add_store(

@@ -5,6 +5,7 @@ use super::error::BackupError;
 use super::progress::Progress;
 use super::replicas::{Replicas, node_of, unexpected};
 use bytes::Bytes;
+use devts::__private::founding;
 use devts::toolkit::backup::{BackupRequest, BackupResponse, SavedState};
 use devts::toolkit::log_line;
 use log::Level;
@@ -15,8 +16,6 @@ pub(super) struct TakenState {
     pub(super) saved: Option<Bytes>,
     /// What the backup omits of this kind, and why.
     pub(super) omission: Option<String>,
-    /// Whether the kind may have data that the backup does not have.
-    pub(super) is_missing_data: bool,
 }
 
 impl Backups {
@@ -39,21 +38,23 @@ impl Backups {
                 format!("a part of the state. It is INCOMPLETE, because even its best replica is missing {missing} events");
             self.warn_of_omission(kind, reason)
         });
-        Ok(TakenState { saved: Some(saved), omission, is_missing_data: missing > 0 })
+        Ok(TakenState { saved: Some(saved), omission })
     }
 
-    /// Nodes that do not respond may have no data at all, so they fail a backup only if they were selected.
+    /// Fails if the cluster has recorded data of this kind. Other nodes have none, even if they do not respond.
     fn omit_state(&self, kind: &str, mut replicas: Replicas) -> Result<TakenState, BackupError> {
+        let has_data = founding::record(&self.cluster).kinds_with_data().any(|recorded| recorded == kind);
         let down = replicas.reports.is_empty().then(|| BackupError::Down { kind: kind.into() });
-        let error = replicas.errors.pop().or(down);
-        let is_missing_data = error.is_some();
-        let reason = match error {
-            None => "these nodes keep no state on disk".into(),
-            Some(error) if self.only.is_some() => return Err(error),
-            Some(error) => self
-                .warn_of_omission(kind, format!("any data of these nodes is NOT BACKED UP, because {error}")),
-        };
-        Ok(TakenState { saved: None, omission: Some(reason), is_missing_data })
+        match replicas.errors.pop().or(down) {
+            Some(error) if has_data || self.only.is_some() => Err(error),
+            None if has_data => Err(BackupError::Refused {
+                why: format!(
+                    "the cluster has had data of `{kind}`, but no running node of that kind has a data directory: \
+                     start one that has, or remove the kind with `devts retire`"
+                ),
+            }),
+            _ => Ok(TakenState { saved: None, omission: Some("these nodes keep no state on disk".into()) }),
+        }
     }
 
     /// Logs an omission, because a scheduled backup has no reader for its result.

@@ -120,7 +120,7 @@ impl ServicesBuilder {
         self
     }
 
-    /// Sets whether an empty store may be created, in place of `DEVTS_BOOTSTRAP`. See [`Builder::bootstrap`].
+    /// Sets whether the map and the store may start empty, in place of `devts init`. See [`Builder::bootstrap`].
     pub fn bootstrap(mut self, is_allowed: bool) -> Self {
         self.settings.bootstrap = Some(is_allowed);
         self

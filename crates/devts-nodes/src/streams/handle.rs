@@ -44,11 +44,7 @@ impl Streams {
     /// data is kept in the subdirectory `streams` of the [data directory](Process::path). The call waits up
     /// to 3 s for a quorum and then returns without one, so a rolling upgrade can add streams to a service.
     ///
-    /// `DEVTS_BOOTSTRAP=never` forbids an empty history, so deploy the release that adds streams without it.
-    ///
-    /// With that variable, an instance cannot tell new streams from lost ones, so it fails
-    /// [`Process::can_serve`] and logs what to do. Set the variable again after the rollout. During the
-    /// rollout, appends fail until the expected number of instances runs the streams.
+    /// During the rollout, appends fail until the expected number of instances runs the streams.
     ///
     /// # Errors
     ///

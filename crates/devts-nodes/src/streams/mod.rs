@@ -56,8 +56,8 @@
 //!
 //! - If an instance is cut off, its subscribers get only heartbeats. When it returns, they get the missed
 //!   messages or `Lagged`.
-//! - If all disks are lost, all cursors get `Lagged`. With `DEVTS_BOOTSTRAP=never`, the instances do not
-//!   serve until you restore the streams, or deploy once without that setting.
+//! - If all disks of the streams are lost, the instances do not serve until you restore the streams, or run
+//!   `devts init --kind`. All cursors then get `Lagged`.
 //!
 //! # Throughput
 //!

@@ -4,7 +4,7 @@ use super::bound::Bound;
 use super::cursor::Cursor;
 use super::handle::Streams;
 use super::mirror::{Reader, Step};
-use devts::__private::Setting;
+use devts::__private::founding;
 use devts::toolkit::warn_throttled;
 use devts_store::internal::attempt::first;
 use futures_channel::oneshot;
@@ -116,9 +116,9 @@ async fn next_alarm(streams: Streams, cursor: Cursor) -> Alarm {
         let text = format!(
             "a subscriber has a cursor that the streams have not reached. If all disks were restored from volume \
              snapshots, cursors repeat, and clients that return later can skip messages without `Lagged`: stop \
-             all instances, remove their subdirectory `streams`, and start them without {}. Otherwise, a client \
+             all instances, remove their subdirectory `streams`, start them, and run `{}`. Otherwise, a client \
              has made the cursor up",
-            Setting::NoBootstrap.name_on(node)
+            founding::init_command(node, &format!(" --kind {}", founding::quote(node.kind())))
         );
         warn_throttled(node, module_path!(), "rolled back", text);
         return Alarm::CursorDoesNotExist;

@@ -64,6 +64,7 @@ const LAYERS: &[&str] = &[
     "streams::mirror",
     "streams::machine",
     "streams",
+    "creation",
     "backup",
     "services",
     "compat::names",

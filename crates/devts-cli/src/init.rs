@@ -1,0 +1,80 @@
+//! `devts init`: creates a cluster, or a kind in it.
+
+use crate::access::{Access, Guest};
+use crate::failure::Failure;
+use crate::kinds;
+use crate::output::{json, line, note, one_line};
+use devts::settings::ToSeeds;
+use devts_nodes::creation::{self, Initialized};
+use serde_json::json;
+
+/// Create a cluster, once in its life
+///
+/// Start all instances first. Their stores, maps and persistent nodes wait for this command, because empty
+/// directories look the same after a loss of all volumes. The command changes nothing on a cluster that
+/// exists, so it can be repeated. Never let a supervisor or a deployment run it: it would then also create an
+/// empty cluster when the volumes are missing.
+///
+/// The exit code is 7 if a kind is still waiting afterwards.
+#[derive(clap::Args, Debug)]
+pub(crate) struct Init {
+    #[command(flatten)]
+    access: Access,
+    /// Let this kind start empty, even if it has had data, or use it again after `devts retire`. This has no
+    /// effect while a running instance has its data. Can be repeated
+    #[arg(long = "kind", value_name = "KIND")]
+    kinds: Vec<String>,
+    /// Found each disk machine from the files of the instance at ADDR, and replace those of the others
+    #[arg(long)]
+    import: bool,
+}
+
+impl Init {
+    pub(crate) async fn run(self) -> Result<(), Failure> {
+        if self.import && self.access.address.to_seeds().len() > 1 {
+            return Err(Failure::usage(
+                "with `--import`, ADDR must be the address of the one instance to import from",
+            ));
+        }
+        self.access.refuse_via("`init` concerns the whole cluster. To create one kind, pass `--kind`")?;
+        self.access.run_on_cluster(async |guest| self.init(guest).await).await
+    }
+
+    async fn init(&self, guest: &Guest) -> Result<(), Failure> {
+        let init = creation::Init {
+            kinds: self.kinds.clone(),
+            import_from: self.import.then_some(guest.hosts[0].address),
+            timeout: self.access.timeout(),
+        };
+        let done =
+            init.run(guest).await.map_err(|error| Failure::from(error).context("cannot initialize"))?;
+        let printed = if self.access.json { print_json(&done) } else { print(&done) };
+        for (kind, reason) in &done.waiting {
+            note(format!("`{kind}` is waiting: {reason}"));
+        }
+        match done.waiting.len() {
+            0 => printed,
+            1 => Err(Failure::degraded("1 kind has no data yet")),
+            count => Err(Failure::degraded(format!("{count} kinds have no data yet"))),
+        }
+    }
+}
+
+fn print(done: &Initialized) -> Result<(), Failure> {
+    let list = |kinds: &[String]| one_line(&kinds::abridge(kinds.iter().map(String::as_str)));
+    let cluster = done.id.map_or("the cluster".into(), |id| format!("the cluster {id}"));
+    match done.is_new {
+        true => line(format!("created {cluster}"))?,
+        false if done.created.is_empty() => line(format!("{cluster} already exists"))?,
+        false => {}
+    }
+    if !done.created.is_empty() {
+        line(format!("created {}", list(&done.created)))?;
+    }
+    if done.existing.is_empty() { Ok(()) } else { line(format!("unchanged: {}", list(&done.existing))) }
+}
+
+fn print_json(Initialized { id, is_new, created, existing, waiting }: &Initialized) -> Result<(), Failure> {
+    let id = id.map(|id| id.to_string());
+    json(&json!({ "id": id, "is_new": is_new, "created": created, "existing": existing, "waiting": waiting }))
+}
