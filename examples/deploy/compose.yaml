@@ -1,7 +1,11 @@
 # Three instances on one host, each with its own volume. Clients connect to ports 8080 to 8082:
 #
 #   devts keygen cluster.keys
-#   docker compose up --build
+#   docker compose up --build --detach
+#   docker compose exec store-0 devts init store-0:2233
+#
+# The last command creates the cluster, and the containers are not healthy before it. Run it by hand, and only at the
+# first start. As a hook or a service, it would also create an empty cluster when the volumes are missing.
 name: store
 x-store: &store
   image: store:1

@@ -4,10 +4,13 @@
 #   devts keygen cluster.keys
 #   kubectl create secret generic store-keys --from-file=cluster.keys
 #   kubectl apply -f kubernetes-ephemeral.yaml
+#   kubectl get pods -l app=store   # repeat until all three are Running
+#   kubectl exec deployment/store -- devts init store:2233
 #   kubectl rollout status deployment/store
 #
-# Once the store exists, set DEVTS_BOOTSTRAP to `never` below and apply the file again. An empty store can then
-# never take its place unnoticed, and a rollout halts before it destroys the last replica of a damaged one.
+# `devts init` creates the cluster. No pod is ready before it, so the rollout cannot complete either. Run it by hand,
+# and only at the first start. An init container, a Job or a hook would also create an empty cluster
+# once all pods are lost.
 apiVersion: v1
 kind: Service
 metadata:
@@ -94,8 +97,6 @@ spec:
               value: store
             - name: DEVTS_ADVERTISE
               value: auto # the pod's own IP address
-            - name: DEVTS_BOOTSTRAP
-              value: auto # change to `never` after the first deployment
             - name: DEVTS_EXPECT
               value: "3"
             - name: DEVTS_ZONE # the store spreads its voters over the zones

@@ -4,6 +4,13 @@
 #   devts keygen cluster.keys
 #   kubectl create secret generic store-keys --from-file=cluster.keys
 #   kubectl apply -f kubernetes.yaml
+#   kubectl get pods -l app=store   # repeat until all three are Running
+#   kubectl exec store-0 -- devts init store-0.store:2233
+#   kubectl rollout status statefulset/store
+#
+# `devts init` creates the cluster. No pod is ready before it, so the rollout cannot complete either. Run it by hand,
+# and only at the first start. An init container, a Job or a hook would also create an empty cluster
+# when the volumes are missing.
 apiVersion: v1
 kind: Service
 metadata:
