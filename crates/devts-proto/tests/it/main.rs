@@ -8,6 +8,7 @@ mod common;
 mod acks;
 mod certificates;
 mod churn;
+mod cluster_ids;
 mod cluster_names;
 mod compat;
 mod dial_back;

@@ -191,6 +191,15 @@ fn emitters_hint_matches_golden_bytes() {
 }
 
 #[test]
+fn hints_of_the_cluster_record_match_golden_bytes() {
+    use devts_proto::cluster_record::{ClusterId, IdState, KindEntry, KindState};
+    let id = Hint::ClusterId(ClusterId { state: IdState::Agreed, number: 7 });
+    assert_golden_hint(id, 0xcf, seal(0xcf, &bytes("02 0700000000000000")));
+    let kinds = Hint::Kinds(vec![("kv".into(), KindEntry { generation: 1, state: KindState::Retired })]);
+    assert_golden_hint(kinds, 0xd0, seal(0xd0, &bytes("01 02 6b76 01000000 03")));
+}
+
+#[test]
 fn expired_hint_matches_golden_bytes() {
     let origin = devts_proto::Life { node: devts_proto::NodeId::new(7).unwrap(), boot: 9 };
     let hint = Hint::Expired { has_state: true, positions: vec![(origin, 5)] };
