@@ -13,6 +13,7 @@ mod cluster;
 mod competing_writers;
 mod countdowns;
 mod crash_expiry;
+mod creation;
 mod deployment;
 mod digests;
 mod everywhere;

@@ -1,0 +1,13 @@
+//! A cluster is created once, and remembers its identity and the kinds that have persistent data.
+
+mod backups;
+mod two_clusters;
+mod volumes;
+
+use devts::sim::{Fault, Machine, World};
+
+fn power_off<'a>(world: &World, machines: impl IntoIterator<Item = &'a Machine>) {
+    for machine in machines {
+        world.apply(&Fault::power_off(machine.id())).unwrap();
+    }
+}
