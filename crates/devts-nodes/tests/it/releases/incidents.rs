@@ -4,7 +4,7 @@ use super::common::{DEADLINE, EVERY_MINUTE};
 use super::standalone::{
     CHILDREN, Entries, POISON, long_note, start_kv, start_machine, start_notes, start_store,
 };
-use super::{copy_to_disk, kept_id, name, run_lengths, samples};
+use super::{absence, copy_to_disk, kept_id, name, run_lengths, samples};
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{Machine as Host, Shared, World};
@@ -178,6 +178,20 @@ fn kept_id_stays_the_id_of_its_node() {
         copy_to_disk(&incidents.join("kept-id"), host)?;
         let id = fs::read_to_string(incidents.join("node-id"))?.trim().parse()?;
         assert_eq!(kept_id::start(host).await?, id);
+        Ok(())
+    });
+}
+
+#[test]
+fn summaries_of_emitters_reveal_the_events_that_a_node_has_missed() {
+    for_each_sample_since(6, async |world, host, incidents| {
+        copy_to_disk(&incidents.join("missed-emitters"), host)?;
+        absence::start_witness(host).await?;
+        let counter = absence::start_counter(host).await?;
+        world.sleep(60 * SECOND).await;
+        // The summary of the other emitter shows that its event does not concern the counter.
+        let (count, gaps) = counter.with(|counter, _| (counter.count, counter.gaps.clone())).await?;
+        assert_eq!((count, gaps), (0, vec![1..=absence::MISSED]));
         Ok(())
     });
 }

@@ -4,6 +4,9 @@
 //! shortly before all TTLs, delays and timers expire, and the tests check the data before and after that.
 #![allow(clippy::unwrap_used, reason = "this module is also the root of the test `samples`")]
 
+#[path = "../../data/services/writer/absence.rs"]
+#[allow(dead_code, reason = "only the writer starts the emitters")]
+mod absence;
 #[path = "../../data/services/writer/common.rs"]
 mod common;
 #[path = "../../data/services/writer/extras.rs"]
@@ -54,7 +57,7 @@ enum Source {
 fn samples() -> Vec<PathBuf> {
     let mut samples = list(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/services"));
     samples.retain(|path| name(path).starts_with(char::is_numeric));
-    assert!(samples.len() >= 6, "samples are missing: {samples:?}");
+    assert!(samples.len() >= 7, "samples are missing: {samples:?}");
     samples
 }
 

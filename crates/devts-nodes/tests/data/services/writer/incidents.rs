@@ -34,6 +34,8 @@ pub(crate) fn write(directory: &Path) -> Result {
     simulate(&directory.join("killed-kv"), write_without_checkpoint)?;
     #[cfg(not(feature = "before_0_1_4"))]
     simulate(&directory.join("kept-id"), async |world| keep_id(world, &directory.join("node-id")).await)?;
+    #[cfg(not(feature = "before_0_1_6"))]
+    simulate(&directory.join("missed-emitters"), miss_emitters)?;
 
     let world = World::new(1);
     let backup = world.block_on(back_up_long_record(&world))??;
@@ -202,6 +204,32 @@ async fn write_without_checkpoint(world: &World) -> Result<Host> {
 async fn keep_id(world: &World, receipt: &Path) -> Result<Host> {
     let host = world.machine("n1");
     fs::write(receipt, format!("{}\n", crate::kept_id::start(&host).await?))?;
+    Ok(host)
+}
+
+/// Lets two emitters come and go while a counter is down. Once their events have expired, only the summaries
+/// in the journal of a witness say what they have emitted.
+#[cfg(not(feature = "before_0_1_6"))]
+async fn miss_emitters(world: &World) -> Result<Host> {
+    use crate::absence::{Count, FORGET_AFTER, MISSED, Unrelated};
+    use crate::absence::{start_counter, start_emitter, start_witness};
+
+    let host = world.machine("n1");
+    let witness = start_witness(&host).await?;
+    start_counter(&host).await?.stop().await?;
+    world.sleep(SECOND).await;
+
+    let relevant = start_emitter(&world.machine("n2")).await?;
+    let irrelevant = start_emitter(&world.machine("n3")).await?;
+    for _ in 0..MISSED {
+        relevant.emit(Count).await?;
+    }
+    irrelevant.emit(Unrelated).await?;
+    world.sleep(SECOND).await;
+    relevant.stop().await?;
+    irrelevant.stop().await?;
+    world.sleep(6 * FORGET_AFTER).await;
+    witness.stop().await?; // its last checkpoint drops the events
     Ok(host)
 }
 

@@ -3,6 +3,8 @@
 //! Three instances run in the simulator, so a sample depends on no real date, host or port. They write one
 //! batch of data, move it to checkpoints, write another, take a backup, and are killed right after a login.
 
+#[cfg(not(feature = "before_0_1_6"))]
+mod absence;
 mod batch;
 mod common;
 #[cfg(not(feature = "v0_1_0"))]
