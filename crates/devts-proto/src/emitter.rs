@@ -47,7 +47,7 @@ impl Emitter {
         let marked = markers.filter_map(|marker| table.get(usize::try_from(marker.shape).ok()?));
         let mut names: Vec<u32> = marked.map(|entry| checksum(&entry.name)).collect();
         if names.is_empty() {
-            // An origin of 0.1.5 adds no markers, so it may have emitted any type in its table.
+            // A table from a journal of 0.1.5 has no markers, so its origin may have emitted any type in it.
             names.extend(types.iter().map(|entry| checksum(&entry.name)));
         }
         names.sort_unstable();

@@ -1,4 +1,4 @@
-//! A `Kv` responds to the request with which 0.1.5 confirms a write by its key.
+//! A `Kv` responds to the request with which 0.1.6 confirms a write by its key.
 
 use devts::Event;
 use devts_fixtures::nodes::Quiet;
@@ -15,7 +15,7 @@ struct Has {
 }
 
 #[test]
-fn requests_of_0_1_5_confirm_only_applied_writes() {
+fn requests_of_0_1_6_confirm_only_applied_writes() {
     try_with_world(1, async |world| {
         let node = devts::join((), Kv::default()).runtime(world.machine("a")).await?;
         let old = devts::join(node.address(), Quiet).runtime(world.machine("b")).await?;

@@ -50,14 +50,10 @@ pub const VOTE: u64 = 32;
 /// Bit of [`Hello::features`]: all of the sender's links are encrypted. If both ends set it, frame checksums
 /// are not verified and may be zero.
 pub const ENCRYPTED: u64 = 128;
-// The bit 256 is not free: 0.1.5 sets it, although no node reads it.
-
 /// Bit of [`Hello::features`]: the sender has the default channel window. If both ends set it, channels may
 /// overdraw their credit.
 pub(crate) const OVERDRAFT: u64 = 512;
-/// Bit of [`Hello::features`]: the sender understands the messages that cancel a request, and those about
-/// the requests of a quorum. Every node does, so the bit is set only because 0.1.5 reads it.
-pub(crate) const INTERESTS: u64 = 1024;
+// The bit 1024 is not free: 0.1.6 sets it, although no node reads it.
 
 /// The handshake message of one end of a link.
 ///

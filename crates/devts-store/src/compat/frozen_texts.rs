@@ -43,7 +43,7 @@ pub(crate) fn encode(error: &StoreError) -> Error {
 
 /// Returns the error that another node has sent, if it is one that a client acts on.
 pub(crate) fn decode(text: &str) -> Option<StoreError> {
-    // 0.1.5 sends more text after the phrase.
+    // A failed backup is reported in the wording for people, which has more text after the phrase.
     if let Some((error, _)) = PHRASES.iter().find(|(_, phrase)| text.starts_with(phrase)) {
         return Some(error.clone());
     }

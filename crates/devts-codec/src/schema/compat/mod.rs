@@ -1,6 +1,6 @@
 //! Recognizes the schema fingerprints of builds before 0.1.0.
 //!
-//! Journals of format 1 and committed lock files contain them, and nodes of 0.1.5 expect them in type
+//! Journals of format 1 and committed lock files contain them, and nodes of 0.1.6 expect them in type
 //! tables. The texts that this module hashes must never change.
 //!
 //! A schema is derived by deserializing sample values. Builds before 0.1.0 offered fewer samples, and so

@@ -8,9 +8,7 @@ use crate::engine::env::Env;
 use crate::engine::env::link::{DialPurpose, Link};
 use crate::engine::{CloseReason, DialFailure, Output, Refusal, Stage, Target};
 use crate::id::{Life, LinkId, NodeId};
-use crate::wire::{
-    ASKS_FOR_DIAL_BACK, DIALS_BACK, DialBack, ENCRYPTED, Hint, INTERESTS, OVERDRAFT, cluster_hash,
-};
+use crate::wire::{ASKS_FOR_DIAL_BACK, DIALS_BACK, DialBack, ENCRYPTED, Hint, OVERDRAFT, cluster_hash};
 use core::net::SocketAddr;
 
 /// Number of attempts before an address counts as unresponsive, to tolerate packet loss.
@@ -23,7 +21,7 @@ impl Join {
         let encrypted = if env.config.encrypted { ENCRYPTED } else { 0 };
         let dials_back = if self.dials_back { DIALS_BACK } else { 0 };
         let overdraft = if env.config.has_adaptive_channels() { OVERDRAFT } else { 0 };
-        cluster_hash(&env.config.cluster) | dials_back | asks | encrypted | overdraft | INTERESTS
+        cluster_hash(&env.config.cluster) | dials_back | asks | encrypted | overdraft
     }
 
     /// Returns whether this node is still waiting for the dial-back result from its sponsor, the member that

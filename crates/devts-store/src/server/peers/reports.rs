@@ -45,7 +45,7 @@ pub(crate) struct ProgressReport {
     is_behind: bool,
 }
 
-/// A [`State`] as 0.1.5 sends and reads it. A node that is behind calls itself slow, and sets `is_behind`.
+/// A [`State`] as 0.1.6 sends and reads it. A node that is behind calls itself slow, and sets `is_behind`.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 enum Verdict {
     #[default]
