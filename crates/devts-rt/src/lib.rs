@@ -83,6 +83,14 @@ pub trait Runtime: Send + Sync + Debug + 'static {
     fn disk_location(&self, path: &Path) -> PathBuf {
         disk::absolute(path)
     }
+    /// Returns whether `path` is an existing directory, without creating it. This method blocks.
+    ///
+    /// The default implementation uses the real file system, so a runtime that replaces
+    /// [`disk`](Runtime::disk) should replace this method too. A simulated runtime returns `true`, because
+    /// its machines have no volumes to mount.
+    fn has_directory(&self, path: &Path) -> bool {
+        path.is_dir()
+    }
 }
 
 /// Lets an `Arc<dyn Runtime>` be passed wherever a runtime is expected.
@@ -137,6 +145,10 @@ impl<R: Runtime + ?Sized> Runtime for Arc<R> {
 
     fn disk_location(&self, path: &Path) -> PathBuf {
         (**self).disk_location(path)
+    }
+
+    fn has_directory(&self, path: &Path) -> bool {
+        (**self).has_directory(path)
     }
 }
 

@@ -215,6 +215,10 @@ impl Runtime for Machine {
     fn disk_location(&self, path: &Path) -> PathBuf {
         path.to_path_buf()
     }
+
+    fn has_directory(&self, _path: &Path) -> bool {
+        true
+    }
 }
 
 /// The result of blocking work.

@@ -125,7 +125,7 @@ impl Hardware {
 }
 
 impl Runtime for Hardware {
-    forward!(host: name, spawn, sleep, now, wall, blocking, logging, fill_random, transport);
+    forward!(host: name, spawn, sleep, now, wall, blocking, logging, fill_random, transport, has_directory);
 
     fn blocking_disk(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<()> {
         let spent = Shared::<Duration>::default();

@@ -36,7 +36,7 @@ impl Wake for FromDiskThread {
 }
 
 impl Runtime for StoreCore {
-    forward!(cpu: name, spawn, sleep, wall, blocking, logging, fill_random, transport, disk);
+    forward!(cpu: name, spawn, sleep, wall, blocking, logging, fill_random, transport, disk, has_directory);
 
     fn now(&self) -> Duration {
         if IS_DISK_THREAD.get() { self.hardware.now() } else { self.cpu.now() }

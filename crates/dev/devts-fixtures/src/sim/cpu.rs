@@ -62,7 +62,7 @@ impl Cpu {
 }
 
 impl Runtime for Cpu {
-    forward!(host: name, blocking, blocking_disk, logging, fill_random, transport, disk);
+    forward!(host: name, blocking, blocking_disk, logging, fill_random, transport, disk, has_directory);
 
     fn spawn(&self, mut task: BoxFuture<()>) {
         let cpu = self.clone();

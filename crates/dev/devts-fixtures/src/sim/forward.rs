@@ -31,6 +31,7 @@ macro_rules! forward {
     (@disk $field:tt) => {
         $crate::forward!(@fn $field disk(directory: &Path) -> std::io::Result<Arc<dyn Disk>>);
     };
+    (@has_directory $field:tt) => { $crate::forward!(@fn $field has_directory(path: &Path) -> bool); };
 
     // `Disk` and `File`
     (@open $field:tt) => {
