@@ -83,7 +83,9 @@ def counters(directory: pathlib.Path, targets: list[str], addresses: list[str], 
     with contextlib.ExitStack() as stack:
         programs = []
         for target, address in zip(targets, addresses, strict=True):
-            instance = {"DEVTS_BIND": address, "DEVTS_DATA": data_path(target, directory / address.replace(":", "-"))}
+            data = directory / address.replace(":", "-")
+            data.mkdir(exist_ok=True)  # an instance with a key needs it
+            instance = {"DEVTS_BIND": address, "DEVTS_DATA": data_path(target, data)}
             programs.append(stack.enter_context(Program(target, "counter", [], directory, **cluster, **instance)))
         numbers = [int(program.wait_for("got number").split()[-1]) for program in programs]
         print(", ".join(f"{target} got {number}" for target, number in zip(targets, numbers)))

@@ -81,6 +81,7 @@ def join(cluster, command):
         "DEVTS_EXPECT": "3",
         "DEVTS_DATA": cluster.directory / "3",
     }
+    variables["DEVTS_DATA"].mkdir(exist_ok=True)
     with open(cluster.directory / "3.log", "a") as log:
         process = subprocess.Popen(ON_FAR_SIDE + command, env=bench.ENVIRONMENT | variables, stderr=log)
     cluster.processes[3] = process

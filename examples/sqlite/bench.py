@@ -86,6 +86,7 @@ class Cluster:
             "DEVTS_EXPECT": "3",
             "DEVTS_DATA": self.directory / str(index),
         }
+        variables["DEVTS_DATA"].mkdir(parents=True, exist_ok=True)  # an instance with a key needs it
         command = [(programs or self.programs) / "devts-sqlite", "serve", f"127.0.0.1:{self.port + index}"]
         with open(self.directory / f"{index}.log", "a") as log:
             self.processes[index] = subprocess.Popen(command, env=variables, stderr=log)

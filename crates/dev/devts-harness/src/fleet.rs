@@ -13,6 +13,8 @@ use std::{env, io};
 
 /// The first instances, up to this number, are the seeds of all.
 const SEEDS: usize = 3;
+/// With one of these variables, a process does not create its data directory itself.
+const CREDENTIALS: [&str; 3] = ["DEVTS_KEYS", "DEVTS_KEY_FILE", "DEVTS_CERT_FILE"];
 
 /// Returns whether instances inherit a variable. Most `DEVTS_*` ones could connect them to the user's own
 /// cluster, and `FLEET_*` ones are for what the owner of a fleet passes to its instances.
@@ -25,7 +27,8 @@ fn is_inherited(name: &str) -> bool {
 /// `fleet[index]` returns. Dropping the fleet kills the processes, and leaves their files.
 ///
 /// A process gets `DEVTS_BIND`, `DEVTS_DATA`, `DEVTS_SEEDS` and `DEVTS_EXPECT`, as `Process::from_env` reads
-/// them. `FLEET_INDEX` is its number, and `FLEET_NAME` is unique among all processes of the fleet.
+/// them. `FLEET_INDEX` is its number, and `FLEET_NAME` is unique among all processes of the fleet. If an
+/// instance has a key or a certificate, each start creates its data directory, as an operator would.
 #[derive(Debug)]
 pub struct Fleet {
     instances: Vec<Instance>,
@@ -137,6 +140,10 @@ impl Fleet {
     /// Repeats the latest [`start`](Self::start) of an instance.
     pub fn restart(&mut self, index: usize) -> Result {
         self.kill(index);
+        if CREDENTIALS.iter().any(|name| self.variables(index).contains_key(name)) {
+            let data = self.data(index);
+            fs::create_dir_all(&data).map_err(file_error("create", &data))?;
+        }
         let instance = &mut self.instances[index];
         let name = format!("instance-{index}.{}", instance.starts);
         instance.starts += 1;

@@ -46,6 +46,7 @@ pub(super) async fn measure(options: &Options, report: &mut Report) -> Result {
     fleet.set_for_all("DEVTS_KEYS", &Keyring::generate()?);
     let program = std::env::current_exe()?;
     (1..MEMBERS).try_for_each(|index| fleet.start(index, &program, &[MEMBER.name]))?;
+    std::fs::create_dir_all(fleet.data(0))?;
     let process = Process::from_vars(fleet.variables(0).clone())?.with_runtime(Tokio::current()?);
     let (_services, streams) = start(&process).await?;
     streams.append("room", MESSAGE).await?; // waits for the first election

@@ -69,6 +69,7 @@ impl Pods {
 
     /// Starts the service as PID 1 of a pod.
     fn start(&self, pod: usize) -> Process {
+        std::fs::create_dir_all(self.file(pod, "volume")).unwrap(); // as the platform mounts a volume
         let mut command = self.command(pod);
         command.args(["unshare", "--pid", "--fork", "--kill-child"]).arg(program("service"));
         // Only one pod notifies, because the socket's queue is short and most tests do not read it.
