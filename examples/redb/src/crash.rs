@@ -9,7 +9,7 @@ use std::path::Path;
 pub(crate) fn assert_no_repair_scan<M: DiskMachine>(open: impl Fn(&Path) -> Result<M>, file: &str) -> Result {
     let temporary = Process::temporary()?;
     let directory = temporary.path("machine")?;
-    let copy = temporary.path("copy")?;
+    let copy = temporary.data_dir()?.join("copy");
     // A copy of the open file is what a kill would leave behind.
     let check = |step: &str| -> Result {
         std::fs::copy(directory.join(file), &copy)?;

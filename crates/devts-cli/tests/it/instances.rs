@@ -196,7 +196,7 @@ fn store_commands_find_the_store_behind_a_shared_port() {
     text(&["kv", "put", port, "limit", "10"]);
     assert!(first.block_on(bank.get("limit")).unwrap().is_some());
     assert_eq!(json(&["leases", port])[0]["name"], "interest");
-    let file = &path("backup").display().to_string();
+    let file = &process.data_dir().unwrap().join("backup").display().to_string();
     text(&["backup", port, file]);
     assert!(std::fs::read(file).unwrap().windows(5).any(|bytes| bytes == b"limit"));
 
@@ -233,7 +233,7 @@ fn many_stores_get_one_line_each_and_any_instance_reaches_them() {
 
     let via = |command: &[&str]| text(&[command, &["--via", "raft-store/bank#9"]].concat());
     assert!(via(&["store", "status", port]).starts_with("raft-store/bank#9 is healthy: "));
-    let file = &process.path("backup").unwrap().display().to_string();
+    let file = &process.data_dir().unwrap().join("backup").display().to_string();
     via(&["backup", port, file]);
     assert_eq!(via(&["restore", port, file, "--replace"]), "restored raft-store/bank#9\n");
     let (code, error) = failure(&["store", "lead", port, "--via", "raft-store/bank#9"]);

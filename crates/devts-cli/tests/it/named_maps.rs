@@ -26,7 +26,7 @@ fn commands_keep_named_maps_apart() {
     assert!(error.contains("not the map `carts`"), "{error}");
     assert_eq!(failure(&["kv", "scan", port, "--map", "carts", "--store"]).0, 2);
 
-    let file = &process.path("backup").unwrap().display().to_string();
+    let file = &process.data_dir().unwrap().join("backup").display().to_string();
     text(&["backup", port, file]);
     text(&["kv", "put", port, "ada", "rice", "--map", "carts"]);
     let restored = json(&["restore", port, file, "--replace"]);

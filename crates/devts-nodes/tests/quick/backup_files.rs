@@ -112,11 +112,12 @@ async fn services_refuse_an_empty_store_if_the_backup_is_in_another_directory() 
     for name in ["backup", &format!("kv{}backup", std::path::MAIN_SEPARATOR), "shop.backup"] {
         let new = Process::temporary()?;
         new.disk("kv")?;
-        std::fs::write(new.path(name)?, &backup)?;
+        let misplaced = new.data_dir()?.join(name);
+        std::fs::write(&misplaced, &backup)?;
         let error = format!("{:?}", Services::start(&new).await.unwrap_err());
-        assert!(error.contains(new.path(name)?.to_str().unwrap()), "{error}");
+        assert!(error.contains(misplaced.to_str().unwrap()), "{error}");
 
-        std::fs::rename(new.path(name)?, new.path("queues/backup")?)?;
+        std::fs::rename(misplaced, new.path("queues")?.join("backup"))?;
         let restarted = Process::new(()).with_data(new.data_dir()?);
         assert!(Services::start(&restarted).await?.store().get("key").await?.is_some());
         restarted.stop().await?;
