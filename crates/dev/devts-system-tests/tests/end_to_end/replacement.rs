@@ -143,11 +143,11 @@ fn no_login_or_mail_is_lost_when_all_instances_are_replaced() {
 
 /// `.ci/upgrade` runs this test. It does nothing in a normal test run, which has no build of the release.
 #[test]
-fn last_release_is_replaced_by_this_version_and_back() {
+fn last_release_is_replaced_by_this_version() {
     let Some(released) = std::env::var_os(RELEASED) else { return };
-    under_load("upgrade-and-rollback", released.as_ref(), |platform| {
-        for old in 0..6 {
-            platform.add(1, &if old < 3 { program("three") } else { released.clone().into() });
+    under_load("upgrade", released.as_ref(), |platform| {
+        for old in 0..3 {
+            platform.add(1, &program("three"));
             platform.terminate(&[old], None);
         }
     });

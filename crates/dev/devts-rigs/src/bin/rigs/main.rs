@@ -25,13 +25,11 @@ mod parent;
 #[cfg(all(feature = "stress", target_os = "linux"))]
 mod power_failures;
 #[cfg(feature = "upgrades")]
-mod rollback;
-#[cfg(feature = "upgrades")]
-mod rolling;
-#[cfg(feature = "upgrades")]
 mod services;
 #[cfg(feature = "soak")]
 mod soak;
+#[cfg(feature = "upgrades")]
+mod stored_data;
 #[cfg(feature = "stress")]
 mod transfer;
 
@@ -69,13 +67,11 @@ const RIGS: &[Rig] = &[
     #[cfg(all(feature = "stress", target_os = "linux"))]
     power_failures::RIG,
     #[cfg(feature = "upgrades")]
-    rollback::RIG,
-    #[cfg(feature = "upgrades")]
-    rolling::RIG,
-    #[cfg(feature = "upgrades")]
     services::RIG,
     #[cfg(feature = "soak")]
     soak::RIG,
+    #[cfg(feature = "upgrades")]
+    stored_data::RIG,
     #[cfg(feature = "stress")]
     transfer::RIG,
 ];

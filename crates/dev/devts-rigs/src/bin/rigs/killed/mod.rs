@@ -7,7 +7,7 @@
 //! ```sh
 //! cargo run --release -p devts-rigs -- killed 5m
 //! cargo run --release -p devts-rigs -- killed check DIRECTORY   # checks the records again
-//! .ci/upgrade 5m   # half of the processes run this rig, built against the last release
+//! .ci/upgrade 5m   # some of the processes run this rig, built against the last release
 //! ```
 
 // The member processes and the checker are shared with the `chaos` example.

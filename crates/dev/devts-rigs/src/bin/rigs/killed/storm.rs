@@ -75,11 +75,10 @@ impl Storm {
         Process::end(self.members)
     }
 
-    /// Starts a process. If `KILLED_OTHER` is the path of another version of this binary, half of the
-    /// processes run that version.
+    /// Starts a process, with the binary in `KILLED_OLD` if that is set and its node is not upgraded yet.
     fn start(&mut self, id: LifeId) -> Result {
-        let other = std::env::var_os("KILLED_OTHER").filter(|_| (id.machine / 2 + id.boot) % 2 == 1);
-        let program = other.map_or_else(std::env::current_exe, |other| Ok(other.into()))?;
+        let old = std::env::var_os("KILLED_OLD").filter(|_| !is_upgraded(id));
+        let program = old.map_or_else(std::env::current_exe, |old| Ok(old.into()))?;
         let mut command = Command::new(program);
         command.env(RIG_VARIABLE, RIG.name);
         let member = Process::start(id, command, &self.directory, &self.members)?;
@@ -137,5 +136,18 @@ impl Storm {
             }
             sleep(Duration::from_millis(20));
         }
+    }
+}
+
+/// Returns whether a process runs this version in a mixed cluster. No node returns to the old version.
+///
+/// Nodes are upgraded in pairs, which start with one node on each runtime. Two pairs start upgraded, and one
+/// is upgraded by its first restart. The other nodes stay old, so that the cluster is mixed however long it
+/// runs.
+fn is_upgraded(id: LifeId) -> bool {
+    match id.machine / 2 {
+        1 | 3 => true,
+        2 => id.boot > 0,
+        _ => false,
     }
 }

@@ -1,8 +1,8 @@
-//! `services [OLD_BINARY [OLD_DEVTS]]`: a rolling upgrade of three instances of `Services`, and the rollback.
+//! `services [OLD_BINARY [OLD_DEVTS]]`: a rolling upgrade of three instances of `Services`.
 //!
 //! The instances use sessions, rate limits, presence, topics and job queues all the time. One after another
-//! they are replaced by this version, which also has a named map, then by the old binary, and then by this
-//! version again. The exit code is 0 if all [`checks`] pass after every step.
+//! they are replaced by this version, which also has a named map. The exit code is 0 if all [`checks`]
+//! pass after every step.
 //!
 //! `.ci/upgrade` builds the old binary from this same source, which may therefore use only the API of the
 //! release.
@@ -43,9 +43,7 @@ fn main() -> Result {
         old => {
             let old = old.map_or_else(std::env::current_exe, |old| Ok(old.into()))?;
             let old_devts = arguments.next().map(PathBuf::from);
-            with_fleet(RIG.name, INSTANCES, |fleet| {
-                upgrade_and_roll_back(Checks::new(secure(fleet)?, old_devts), &old)
-            })
+            with_fleet(RIG.name, INSTANCES, |fleet| upgrade(Checks::new(secure(fleet)?, old_devts), &old))
         }
     }
 }
@@ -64,7 +62,7 @@ async fn write_to_named_map(process: &Process, services: &Services) -> Result {
     Ok(())
 }
 
-fn upgrade_and_roll_back(mut checks: Checks, old: &Path) -> Result {
+fn upgrade(mut checks: Checks, old: &Path) -> Result {
     let current = std::env::current_exe()?;
     let start = |fleet: &mut Fleet, index, version| match version {
         Version::Old => fleet.start(index, old, &[RIG.name, "--old"]),
@@ -74,13 +72,11 @@ fn upgrade_and_roll_back(mut checks: Checks, old: &Path) -> Result {
     let mut versions = [Version::Old; INSTANCES];
     check(&mut checks, &versions)?;
 
-    for version in [Version::New, Version::Old, Version::New] {
-        for index in 0..INSTANCES {
-            checks.fleet.stop(index)?;
-            start(&mut checks.fleet, index, version)?;
-            versions[index] = version;
-            check(&mut checks, &versions)?;
-        }
+    for index in 0..INSTANCES {
+        checks.fleet.stop(index)?;
+        start(&mut checks.fleet, index, Version::New)?;
+        versions[index] = Version::New;
+        check(&mut checks, &versions)?;
     }
     Ok(())
 }

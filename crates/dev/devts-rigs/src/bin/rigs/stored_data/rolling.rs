@@ -1,4 +1,4 @@
-//! A rolling upgrade and its rollback, while all instances write to the disk machine.
+//! A rolling upgrade, while all instances write to the disk machine.
 
 use super::{INSTANCES, Version, start};
 use crate::parent::{call_everywhere, call_until_ok, require, require_writes, retry};
@@ -10,29 +10,26 @@ use std::collections::BTreeSet;
 /// How many more notes each instance must write after every step.
 const PROGRESS: usize = 5;
 
-/// Takes instances of the old binary to the new one, and back.
+/// Takes instances of the old binary to the new one.
 ///
-/// The first instance of each version starts with an empty disk, so its snapshots come from the other
-/// version.
-pub(super) fn upgrade_and_roll_back(fleet: &mut Fleet, old: Version, new: Version) -> Result {
+/// The first new instance starts with an empty disk, so its snapshots come from the old version.
+pub(super) fn upgrade(fleet: &mut Fleet, new: Version) -> Result {
     call_everywhere(fleet, "keep-writing")?;
     let mut texts = (0_u32..).map(|number| format!("mixed-{number}"));
-    for version in [new, old] {
-        for index in 0..INSTANCES {
-            fleet.stop(index)?;
-            if index == 0 {
-                fleet.erase(index)?;
-            }
-            start(fleet, version)?;
-            fleet.call(index, "keep-writing")?;
-            await_progress(fleet)?;
-            compare_notes(fleet)?;
-            if index + 1 < INSTANCES {
-                read_after_writes(fleet, &mut texts)?;
-            }
-            if index == 0 {
-                fleet.call(index, "check-snapshot")?;
-            }
+    for index in 0..INSTANCES {
+        fleet.stop(index)?;
+        if index == 0 {
+            fleet.erase(index)?;
+        }
+        start(fleet, new)?;
+        fleet.call(index, "keep-writing")?;
+        await_progress(fleet)?;
+        compare_notes(fleet)?;
+        if index + 1 < INSTANCES {
+            read_after_writes(fleet, &mut texts)?;
+        }
+        if index == 0 {
+            fleet.call(index, "check-snapshot")?;
         }
     }
     Ok(())

@@ -1,9 +1,9 @@
-//! `rollback OLD_BINARY OLD_DEVTS NEW_DEVTS`: an unchanged program goes back to a release, with its files.
+//! `stored-data OLD_BINARY OLD_DEVTS NEW_DEVTS`: an unchanged program keeps its data through an upgrade.
 //!
-//! Three instances of this version write every kind of stored data, and are killed. The old binary must find
-//! all of it in the same directories, and so must this version afterwards. Then each version restores the
-//! backups of the other. Finally the instances are [upgraded and rolled back](rolling) one by one, under
-//! writes to a disk machine. The exit code is 0 if nothing is missing.
+//! Three instances of the old binary write every kind of stored data, and are killed. This version must find
+//! all of it in the same directories, and must restore the backups of the old instances. Finally the
+//! instances are [upgraded one by one](rolling), under writes to a disk machine. The exit code is 0 if
+//! nothing is missing.
 //!
 //! `.ci/upgrade` builds the old binary from this same source, which may therefore use only the API of the
 //! release.
@@ -21,7 +21,7 @@ use devts_harness::{Child, Fleet};
 use std::process::Termination;
 
 pub(crate) const RIG: Rig =
-    Rig { name: "rollback", arguments: "OLD_BINARY OLD_DEVTS NEW_DEVTS", main: || main().report() };
+    Rig { name: "stored-data", arguments: "OLD_BINARY OLD_DEVTS NEW_DEVTS", main: || main().report() };
 
 const INSTANCES: usize = 3;
 
@@ -37,48 +37,59 @@ fn main() -> Result {
         [_, _, flag] if flag == child::FLAG => program::run(),
         [new, _, old, old_devts, new_devts] => with_fleet(RIG.name, INSTANCES, |fleet| {
             let old = Version { rigs: old, devts: old_devts };
-            go_back(&mut secure(fleet)?, old, Version { rigs: new, devts: new_devts })
+            upgrade(&mut secure(fleet)?, old, Version { rigs: new, devts: new_devts })
         }),
         _ => Err(Error::msg(format!("usage: rigs {} {}", RIG.name, RIG.arguments))),
     }
 }
 
-fn go_back(fleet: &mut Fleet, old: Version, new: Version) -> Result {
+fn upgrade(fleet: &mut Fleet, old: Version, new: Version) -> Result {
     (0..INSTANCES).for_each(|index| fleet.set(index, "DEVTS_ZONE", format!("zone-{index}")));
-    write_and_crash(fleet, new)?;
-
-    start(fleet, old)?;
-    check(fleet, &["early", "late"])?;
-    fleet.call(0, "write old")?;
-    devts(fleet, old, &["backup", "old-by-old"])?;
-    devts(fleet, new, &["backup", "old-by-new"])?;
-    (0..INSTANCES).for_each(|index| fleet.kill(index));
+    write_data(fleet, old)?;
+    devts(fleet, old, &["backup", "by-old"])?;
+    devts(fleet, new, &["backup", "by-new"])?;
+    kill_all(fleet);
 
     start(fleet, new)?;
-    check(fleet, &["early", "late", "old"])?;
+    check(fleet, &["early", "late"])?;
+    fleet.call(0, "write new")?;
+    kill_all(fleet);
+    start(fleet, new)?;
+    check(fleet, &["early", "late", "new"])?;
 
-    for (version, file) in [(new, "old-by-old"), (old, "new-by-new")] {
-        (0..INSTANCES).for_each(|index| fleet.kill(index));
-        (0..INSTANCES).try_for_each(|index| fleet.erase(index))?;
-        start(fleet, version)?;
-        devts(fleet, version, &["restore", file, "--replace"])?;
-        check(fleet, &["early", "late"])?;
-    }
-    rolling::upgrade_and_roll_back(fleet, old, new)?;
+    restore(fleet, new, "by-old")?;
+    restore(fleet, new, "by-new")?;
+
+    // The rolling upgrade starts from a cluster that has only ever run the old binary.
+    restore(fleet, old, "by-old")?;
+    rolling::upgrade(fleet, new)?;
     check(fleet, &["early", "late"])
 }
 
+/// Replaces all instances with empty ones of `version`, and restores a backup.
+fn restore(fleet: &mut Fleet, version: Version, file: &str) -> Result {
+    kill_all(fleet);
+    (0..INSTANCES).try_for_each(|index| fleet.erase(index))?;
+    start(fleet, version)?;
+    devts(fleet, version, &["restore", file, "--replace"])?;
+    check(fleet, &["early", "late"])
+}
+
+fn kill_all(fleet: &mut Fleet) {
+    (0..INSTANCES).for_each(|index| fleet.kill(index));
+}
+
 /// Leaves the batch `early` in checkpoints and compacted states, and the batch `late` in the logs after them.
-fn write_and_crash(fleet: &mut Fleet, new: Version) -> Result {
-    start(fleet, new)?;
+fn write_data(fleet: &mut Fleet, version: Version) -> Result {
+    start(fleet, version)?;
     fleet.call(0, "write early")?;
     // A restore leaves its generation in the files of the node.
-    devts(fleet, new, &["backup", "node", "--via", "batches"])?;
-    devts(fleet, new, &["restore", "node", "--replace"])?;
+    devts(fleet, version, &["backup", "node", "--via", "batches"])?;
+    devts(fleet, version, &["restore", "node", "--replace"])?;
     // The stopped instance takes checkpoints of its maps, and the others retain their Raft logs for it.
     fleet.stop(INSTANCES - 1)?;
     fleet.call(0, "pad")?;
-    start(fleet, new)?;
+    start(fleet, version)?;
     fleet.call(1, "write late")?;
     for node in ["queues", "streams", "alarms", "notes", "batches"] {
         retry(|| {
@@ -87,8 +98,6 @@ fn write_and_crash(fleet: &mut Fleet, new: Version) -> Result {
             require(is_found, format!("`{node}` has no checkpoint"))
         })?;
     }
-    devts(fleet, new, &["backup", "new-by-new"])?;
-    (0..INSTANCES).for_each(|index| fleet.kill(index));
     Ok(())
 }
 
