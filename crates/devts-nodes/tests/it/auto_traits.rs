@@ -1,7 +1,7 @@
 //! Compile-time assertions of the auto traits of public types and futures.
 //!
 //! Auto traits are part of the API although no signature names them: a new private field, or a variable that
-//! is held across an `.await`, can remove one. `cargo semver-checks` does not check futures for them.
+//! is held across an `.await`, can remove one.
 
 #![allow(dead_code, reason = "the functions only have to compile")]
 
