@@ -11,7 +11,8 @@
 //! The routes have no authentication, so expose them only to trusted clients.
 //!
 //! The service reads the `DEVTS_*` variables of [`Process::from_env`], and runs alone if none is set. With
-//! `DEVTS_SEEDS` but without `DEVTS_DATA`, it keeps the map in memory and has no store. It also reads:
+//! a key or certificates, it exits unless `DEVTS_DATA` names a directory that exists. Without them, and with
+//! `DEVTS_SEEDS` but no `DEVTS_DATA`, it keeps the map in memory and has no store. It also reads:
 //!
 //! | variable | value |
 //! |---|---|
@@ -22,6 +23,7 @@
 //!
 //! ```sh
 //! devts keygen cluster.keys
+//! mkdir -p data-0 data-1 data-2
 //! export DEVTS_SEEDS=127.0.0.1:2233,127.0.0.1:2234,127.0.0.1:2235 DEVTS_EXPECT=3 DEVTS_CLUSTER=store DEVTS_KEY_FILE=cluster.keys
 //! for n in 0 1 2; do DEVTS_BIND=127.0.0.1:223$((3 + n)) DEVTS_DATA=data-$n HTTP_PORT=808$n cargo run --example service & done
 //! curl -X PUT --data tea http://localhost:8080/store/drink && curl http://localhost:8080/store/drink
@@ -30,7 +32,7 @@
 mod routes;
 
 use axum::Router;
-use devts::process::variable;
+use devts::process::{security_from_env, variable};
 use devts::toolkit::log_line;
 use devts::{Error, NodeHandle, Process, Result};
 use devts_nodes::Kv;
@@ -70,7 +72,11 @@ fn main() -> Result {
 
 /// Starts the nodes, and returns the routes that use them.
 async fn start_nodes(process: &Process) -> Result<Router> {
-    let data = process.data_dir();
+    let data = match process.data_dir() {
+        // A deployed instance that fell back to memory would hide a misspelled variable or a missing volume.
+        Err(error) if security_from_env()?.is_some() => return Err(error.into()),
+        data => data,
+    };
     let kv = join_kv(process, data.as_deref().ok()).await?;
     let store = match data {
         Ok(_) => Some(process.join(Store::on(process.disk("store")?)).await?.into()),

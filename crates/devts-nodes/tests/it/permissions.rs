@@ -59,7 +59,7 @@ fn new_directories_and_files_are_private() -> Result {
 }
 
 #[test]
-fn start_closes_own_files_to_other_users_and_changes_nothing_else() -> Result {
+fn start_closes_own_files_and_directories_to_other_users_and_changes_nothing_else() -> Result {
     devts::block_on(async {
         let first = Process::temporary()?;
         start_and_stop(&first).await?;
@@ -77,7 +77,7 @@ fn start_closes_own_files_to_other_users_and_changes_nothing_else() -> Result {
         Services::start(&second).await?;
         files.retain(|file| file.exists() && *file != shared_with_group);
         assert_modes(&files, 0o600);
-        assert_modes(&directories, 0o755);
+        assert_modes(&directories, 0o700);
         assert_eq!([mode(&shared_with_group), mode(&notes)], [0o660, 0o644]);
         second.stop().await
     })

@@ -52,8 +52,8 @@ pub trait Disk: Send + Sync + Debug + 'static {
     /// Takes an exclusive lock on a file, which is created if necessary. The lock is held until the returned
     /// guard is dropped. Fails with `WouldBlock` if the file is already locked.
     fn lock(&self, name: &str) -> io::Result<Lock>;
-    /// Restricts an existing file to its owner if it is open to all users. The default does nothing, which is
-    /// right for a disk without permissions.
+    /// Restricts an existing file to its owner if it is open to all users. The name `.` means the directory
+    /// itself. The default does nothing, which is right for a disk without permissions.
     fn make_private(&self, _name: &str) -> io::Result<()> {
         Ok(())
     }

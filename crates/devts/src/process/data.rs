@@ -5,7 +5,7 @@ use super::{Process, Settings};
 use crate::api::setting::Setting;
 use crate::error::Error;
 use crate::sync::lock;
-use devts_rt::Disk;
+use devts_rt::{Disk, Runtime};
 use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
@@ -59,6 +59,52 @@ impl Settings {
     }
 }
 
+/// Returns `DEVTS_DATA` of a process with a key or certificates, if that directory exists.
+///
+/// A misspelled path cannot be told from that of a new instance. If devts created it, the instance would work
+/// until its container is replaced, and then lose its data.
+fn existing_directory(data: Option<PathBuf>, runtime: Option<&dyn Runtime>) -> Result<PathBuf, EnvError> {
+    let Some(directory) = data else {
+        let problem = format!(
+            "is not set: a process with a key or certificates needs a directory that survives restarts. \
+             First check the spelling of the variable, and that the volume is mounted. If this instance is \
+             new, create a directory, as with `{}`, and set the variable to its path",
+            mkdir_command(EXAMPLE_DATA)
+        );
+        return Err(EnvError::new(env::DATA, problem));
+    };
+    if runtime.map_or_else(|| directory.is_dir(), |runtime| runtime.has_directory(&directory)) {
+        return Ok(directory);
+    }
+    let problem = match std::fs::metadata(&directory) {
+        Ok(metadata) if !metadata.is_dir() => "which is not a directory: check the spelling".into(),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            format!("which cannot be used: {error}. Check the spelling, the mount and the permissions")
+        }
+        _ => {
+            // The operator's shell may have another working directory than this process.
+            let absolute = std::path::absolute(&directory).unwrap_or_else(|_| directory.clone());
+            format!(
+                "which does not exist: first check the spelling, and that the volume is mounted. If this \
+                 instance is new, run `{}` as the user of this process",
+                mkdir_command(&absolute.to_string_lossy())
+            )
+        }
+    };
+    Err(EnvError::new(env::DATA, format!("is {directory:?}, {problem}")))
+}
+
+/// Returns the shell command that creates the absolute `path` and its parents.
+fn mkdir_command(path: &str) -> String {
+    if cfg!(windows) {
+        format!("mkdir \"{path}\"") // `cmd.exe` would take `-p` for another directory
+    } else if path.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
+        format!("mkdir -p {path}")
+    } else {
+        format!("mkdir -p '{}'", path.replace('\'', r"'\''"))
+    }
+}
+
 /// # The data directory
 impl Process {
     /// Creates a process for a test: it runs alone on loopback, and keeps its data in a temporary directory.
@@ -88,24 +134,40 @@ impl Process {
         }))
     }
 
-    /// Sets the data directory, in place of `DEVTS_DATA`.
+    /// Sets the data directory, in place of `DEVTS_DATA`. It need not exist, even if the process has a key.
     #[must_use]
     pub fn with_data(self, directory: impl Into<PathBuf>) -> Process {
-        lock(&self.0.state).settings.data = Some(directory.into());
+        let mut state = lock(&self.0.state);
+        state.settings.data = Some(directory.into());
+        state.settings.data_must_exist = false;
+        drop(state);
         self
     }
 
-    /// Returns the path of a node's directory inside the data directory.
+    /// Returns the path of a node's directory inside the data directory, and makes that directory private.
     ///
     /// Pass it to [`Builder::data`](crate::Builder::data), or to a node that keeps its own files. Use a
     /// different name for each node, and never change it: a new path is an empty disk.
     ///
+    /// A missing directory is created, on Unix with the mode 0700, and an existing one that is open to all
+    /// users is restricted to its owner. A file of that name is left alone. To name a new file, join its name
+    /// to the returned path. In a simulation, call [`Process::with_runtime`] first, so that the directory is
+    /// created on the simulated disk.
+    ///
     /// # Errors
     ///
-    /// Fails if the process has seed addresses but no data directory, because a relative default would lose
-    /// the data of a container or service. Also fails if `name` is empty or leaves the data directory.
+    /// Fails as [`Process::data_dir`] does, or if `name` is empty or leaves the data directory. A failure to
+    /// create or restrict the directory is ignored.
     pub fn path(&self, name: impl AsRef<Path>) -> Result<PathBuf, EnvError> {
-        let name = name.as_ref();
+        let path = self.locate(name.as_ref())?;
+        // Storage engines create files that all users can read, so only their directory protects them. If it
+        // cannot be created, the code that opens it reports that.
+        _ = self.open(&path).and_then(|disk| disk.make_private("."));
+        Ok(path)
+    }
+
+    /// Returns the path of a node's directory, without creating it.
+    fn locate(&self, name: &Path) -> Result<PathBuf, EnvError> {
         let is_inside = name.components().all(|part| matches!(part, Component::Normal(_)));
         if name.as_os_str().is_empty() || !is_inside {
             let problem =
@@ -119,9 +181,18 @@ impl Process {
     ///
     /// # Errors
     ///
-    /// Fails if the process has seed addresses but no data directory.
+    /// Fails if the process has seed addresses but no data directory, because a relative default would lose
+    /// the data of a container or service.
+    ///
+    /// If its variables name a key or certificates, this also fails unless `DEVTS_DATA` names a directory
+    /// that exists, so that a typing error cannot put the data beside its volume.
     pub fn data_dir(&self) -> Result<PathBuf, EnvError> {
         let mut state = lock(&self.0.state);
+        if state.settings.data_must_exist {
+            let data = state.settings.data.clone();
+            drop(state);
+            return existing_directory(data, self.known_runtime().as_deref());
+        }
         if let Some(directory) = &state.settings.data {
             return Ok(directory.clone());
         }
@@ -152,10 +223,19 @@ impl Process {
     ///
     /// Fails as [`Process::path`] does, or if the directory cannot be created.
     pub fn disk(&self, name: impl AsRef<Path>) -> crate::error::Result<Arc<dyn Disk>> {
-        let path = self.path(name)?;
+        let path = self.locate(name.as_ref())?;
+        self.open(&path)
+            .map_err(|error| Error::msg(format!("cannot keep data in {}: {error}", path.display())))
+    }
+
+    /// Opens a directory on the disk of the runtime, and creates it if necessary.
+    fn open(&self, path: &Path) -> io::Result<Arc<dyn Disk>> {
+        self.known_runtime().map_or_else(|| devts_rt::directory(path), |runtime| runtime.disk(path))
+    }
+
+    /// Returns `None` if the first node has yet to choose the runtime. The real file system applies then.
+    fn known_runtime(&self) -> Option<Arc<dyn Runtime>> {
         let configured = lock(&self.0.state).settings.runtime.clone();
-        let runtime = configured.or_else(|| Some(self.nodes().first()?.runtime.clone()));
-        let opened = runtime.map_or_else(|| devts_rt::directory(&path), |runtime| runtime.disk(&path));
-        opened.map_err(|error| Error::msg(format!("cannot keep data in {}: {error}", path.display())))
+        configured.or_else(|| Some(self.nodes().first()?.runtime.clone()))
     }
 }

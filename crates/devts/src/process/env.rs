@@ -1,16 +1,15 @@
 //! Reads environment variables as people write them, and the security settings among them.
 
-use super::shell_path;
 use crate::secure::Protection;
 use crate::text::secret::{HIDDEN, looks_secret};
 use devts_proto::sorted::SortedMap;
 use std::error::Error as StdError;
 use std::ffi::{OsStr, OsString};
 use std::fmt;
+use std::path::is_separator;
 
 pub(super) const SEEDS: &str = "DEVTS_SEEDS";
 pub(super) const EXPECT: &str = "DEVTS_EXPECT";
-pub(super) const BOOTSTRAP: &str = "DEVTS_BOOTSTRAP";
 pub(super) const START_ALONE: &str = "DEVTS_START_ALONE";
 pub(super) const VOTE: &str = "DEVTS_VOTE";
 pub(super) const HEALTH: &str = "DEVTS_HEALTH";
@@ -70,11 +69,11 @@ impl StdError for EnvError {
 ///
 /// Removes surrounding whitespace, a carriage return, and the quotes that `docker run --env-file` leaves in
 /// the value. Returns `None` if the variable is unset or nothing remains. In the `DEVTS_*` variables that
-/// hold a path, a leading `~` becomes the home directory.
+/// hold a path, a leading `~/`, or `~` alone, becomes the home directory, and everything else is literal.
 ///
 /// # Errors
 ///
-/// Fails if the value is not UTF-8, or is such a path and cannot be expanded or ends in a comment.
+/// Fails if the value is not UTF-8, or is such a path and the home directory is unknown.
 pub fn variable(name: &str) -> Result<Option<String>, EnvError> {
     Variables::of_process().get(name)
 }
@@ -118,12 +117,23 @@ impl Variables {
         if value.is_empty() {
             Ok(None)
         } else if [DATA, KEY_FILE].contains(&name) || CERTIFICATE_FILES.contains(&name) {
-            let home = ["HOME", "USERPROFILE"].into_iter().find_map(|name| self.get(name).ok()?);
-            let path = shell_path::expand(name, value, home);
-            let path = path.and_then(|path| shell_path::refuse_comment(name, path));
-            path.map(Some).map_err(|problem| EnvError::new(name, problem))
+            self.expand_home(name, value).map(Some)
         } else {
             Ok(Some(value.into()))
+        }
+    }
+
+    /// Replaces a leading `~` in the path that the variable `name` holds. No shell has done that if the value
+    /// comes from a unit file, a manifest or a `.env` file.
+    fn expand_home(&self, name: &str, path: &str) -> Result<String, EnvError> {
+        let below_home =
+            path.strip_prefix('~').filter(|rest| rest.is_empty() || rest.starts_with(is_separator));
+        let Some(below_home) = below_home else { return Ok(path.into()) };
+        match ["HOME", "USERPROFILE"].into_iter().find_map(|name| self.get(name).ok()?) {
+            Some(home) => Ok(home + below_home),
+            None => {
+                Err(EnvError::new(name, format!("is {path:?}, but HOME is not set: use an absolute path")))
+            }
         }
     }
 

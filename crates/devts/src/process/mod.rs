@@ -12,7 +12,6 @@ mod nodes;
 mod readiness;
 mod running;
 mod settings;
-mod shell_path;
 mod spelling;
 mod supervisor;
 mod systemd;
@@ -140,8 +139,7 @@ impl Process {
     /// | `DEVTS_KEY_FILE` or `DEVTS_KEYS` | the file with the cluster key, or the key itself | plaintext, on loopback only |
     /// | `DEVTS_CA_FILE`, `DEVTS_CERT_FILE`, `DEVTS_CERT_KEY_FILE` | PEM files, as an alternative to a key | none |
     /// | `DEVTS_CLUSTER` | the cluster name; see [`Builder::cluster`] | none |
-    /// | `DEVTS_DATA` | the directory for [`Process::path`] | `devts-data` without seeds, otherwise none |
-    /// | `DEVTS_BOOTSTRAP` | `never` forbids a new, empty store; see [`Builder::bootstrap`] | `auto` |
+    /// | `DEVTS_DATA` | the directory for [`Process::path`]; with a key or certificate, it must exist | `devts-data` without seeds, key and certificate, otherwise none |
     /// | `DEVTS_START_ALONE` | `true` starts without a majority; see [`Builder::start_alone`] | `false` |
     /// | `DEVTS_VOTE` | `never` makes the instance a non-voter in its stores; see [`Builder::vote`] | `auto` |
     /// | `DEVTS_ZONE` | the zone of the instance, such as `eu-west-1a`; see [`Builder::zone`] | none |
@@ -149,8 +147,8 @@ impl Process {
     /// | `DEVTS_SKIP` | the ids of commands that no store applies; see [`Builder::skip_commands`] | none |
     ///
     /// Surrounding whitespace and quotes are removed, and an empty value counts as unset. A host without a
-    /// port means port 2233, and a leading `~` in a path means the home directory. An unknown `DEVTS_*`
-    /// variable is logged as a warning.
+    /// port means port 2233, and a leading `~/` in a path means the home directory. Paths are otherwise
+    /// literal. An unknown `DEVTS_*` variable is logged as a warning.
     ///
     /// A process created this way also integrates with its supervisor: [`Process::run_until`] handles
     /// ctrl-c and `SIGTERM`, and notifies systemd if `NOTIFY_SOCKET` is set. It logs a warning from 80 % of
@@ -174,7 +172,8 @@ impl Process {
     /// # Errors
     ///
     /// Returns an error that names the variable if a value is invalid, if two variables contradict each
-    /// other, or if `DEVTS_BOOTSTRAP` or `DEVTS_VOTE=never` has a misspelled name.
+    /// other, or if `DEVTS_VOTE=never` has a misspelled name. The data directory is checked only when
+    /// [`Process::data_dir`] or [`Process::path`] is called, because a guest needs none.
     pub fn from_env() -> Result<Process, EnvError> {
         let settings = Settings::read(&Variables::of_process())?;
         systemd::limit_startup();
@@ -191,7 +190,7 @@ impl Process {
     ///
     /// ```
     /// let process = devts::Process::from_vars([("DEVTS_DATA", "/var/lib/shop")])?;
-    /// assert_eq!(process.path("store")?, std::path::Path::new("/var/lib/shop").join("store"));
+    /// assert_eq!(process.data_dir()?, std::path::Path::new("/var/lib/shop"));
     /// # devts::Result::Ok(())
     /// ```
     ///
@@ -262,7 +261,7 @@ impl Process {
         self
     }
 
-    /// Sets the runtime of all nodes and of [`Process::disk`], such as a machine of the simulator. See
+    /// Sets the runtime of all nodes and of the data directory, such as a machine of the simulator. See
     /// [`Builder::runtime`] for the default.
     #[must_use]
     pub fn with_runtime(self, runtime: impl Runtime) -> Process {

@@ -2,8 +2,8 @@
 
 use super::data::TemporaryDirectory;
 use super::env::{
-    ADVERTISE, BIND, BOOTSTRAP, CLUSTER, DATA, EXPECT, EnvError, HEALTH, KEY_FILE, SEEDS, START_ALONE, VOTE,
-    Variables, ZONE,
+    ADVERTISE, BIND, CLUSTER, DATA, EXPECT, EnvError, HEALTH, KEY_FILE, SEEDS, START_ALONE, VOTE, Variables,
+    ZONE,
 };
 use super::spelling::check_names;
 use crate::config::ConfigError;
@@ -33,7 +33,6 @@ const DRAIN_TIMEOUT_ALONE: Duration = Duration::from_secs(1);
 pub(crate) struct Settings {
     pub(super) seeds: Vec<String>,
     pub(super) expect: Option<usize>,
-    pub(super) bootstrap: Option<bool>,
     pub(super) start_alone: Option<bool>,
     pub(super) vote: Option<bool>,
     pub(super) zone: Option<String>,
@@ -45,6 +44,8 @@ pub(crate) struct Settings {
     pub(super) hostname: Option<String>,
     pub(super) security: Option<Protection>,
     pub(super) data: Option<PathBuf>,
+    /// Whether `data` comes from `DEVTS_DATA`, or is missing, in a process that has a key or certificates.
+    pub(super) data_must_exist: bool,
     /// Set if `data` is to be removed afterwards.
     pub(super) temporary: Option<Arc<TemporaryDirectory>>,
     pub(super) runtime: Option<Arc<dyn Runtime>>,
@@ -88,14 +89,10 @@ impl Settings {
         let bind = variables.get(BIND)?.map(|text| parse_address(BIND, &text, DEFAULT_PORT)).transpose()?;
         let port = bind.as_deref().map_or(DEFAULT_PORT, port_of);
         let advertise = variables.get(ADVERTISE)?.map(|text| parse_address(ADVERTISE, &text, port));
-        let settings = Settings {
+        let mut settings = Settings {
             expect,
-            bootstrap: variables
-                .get(BOOTSTRAP)?
-                .map(|text| parse_permission(BOOTSTRAP, &text))
-                .transpose()?,
             start_alone: variables.get(START_ALONE)?.map(|text| parse_start_alone(&text)).transpose()?,
-            vote: variables.get(VOTE)?.map(|text| parse_permission(VOTE, &text)).transpose()?,
+            vote: variables.get(VOTE)?.map(|text| parse_vote(&text)).transpose()?,
             zone: variables.get(ZONE)?.map(parse_zone).transpose()?,
             enforce_health: variables.get(HEALTH)?.map(|text| parse_health(&text)).transpose()?,
             skip: parse_skip(&variables.get(SKIP)?.unwrap_or_default())?,
@@ -108,6 +105,7 @@ impl Settings {
             has_variables: true,
             ..Settings::new(seeds)
         };
+        settings.data_must_exist = settings.security.is_some();
         // With a forgotten or unrendered seed list, each instance would found its own store and run every
         // job.
         let looks_deployed = settings.advertise.is_some() || settings.security.is_some();
@@ -155,7 +153,6 @@ impl Settings {
         if options.config.engine.expect == 0 {
             options.expect = options.expect.or(self.expect).or(self.runs_alone().then_some(1));
         }
-        options.bootstrap = options.bootstrap.or(self.bootstrap);
         options.start_alone = options.start_alone.or(self.start_alone);
         options.vote = options.vote.or(self.vote);
         options.enforce_health = options.enforce_health.or(self.enforce_health);
@@ -293,11 +290,11 @@ fn parse_expect(text: &str) -> Result<usize, EnvError> {
     text.parse().ok().filter(|count| *count > 0).ok_or_else(|| EnvError::new(EXPECT, problem()))
 }
 
-fn parse_permission(variable: &str, text: &str) -> Result<bool, EnvError> {
+fn parse_vote(text: &str) -> Result<bool, EnvError> {
     match text.to_ascii_lowercase().as_str() {
         "auto" => Ok(true),
         "never" => Ok(false),
-        _ => Err(EnvError::new(variable, format!("is {text:?}: set it to `auto` or `never`"))),
+        _ => Err(EnvError::new(VOTE, format!("is {text:?}: set it to `auto` or `never`"))),
     }
 }
 

@@ -1,8 +1,8 @@
 //! Reports environment variables that are meant for devts, but that it does not read.
 
 use super::env::{
-    ADVERTISE, BIND, BOOTSTRAP, CERTIFICATE_FILES, CLUSTER, DATA, EXPECT, EnvError, HEALTH, KEY_FILE, KEYS,
-    SEEDS, START_ALONE, VOTE, Variables, ZONE,
+    ADVERTISE, BIND, CERTIFICATE_FILES, CLUSTER, DATA, EXPECT, EnvError, HEALTH, KEY_FILE, KEYS, SEEDS,
+    START_ALONE, VOTE, Variables, ZONE,
 };
 use crate::start::skip::SKIP;
 
@@ -14,8 +14,8 @@ const OTHER_USES: [&str; 4] = ["DEVTS_HOST", "DEVTS_RUNTIME", "DEVTS_SIM_RUNS", 
 
 /// Logs a warning for each unknown variable. That is no error, because the program itself may read it.
 ///
-/// A misspelled [`BOOTSTRAP`] is an error, because its absence has no symptom until all disks are lost.
-/// So is a misspelled [`VOTE`] that says `never`, because the instance would take a vote at some later time.
+/// A misspelled [`VOTE`] that says `never` is an error, because the instance would take a vote at some later
+/// time.
 pub(super) fn check_names(variables: &Variables) -> Result<(), EnvError> {
     let is_known = |name: &str| settings().chain(OTHER_USES).any(|known| known == name);
     for name in variables.names().filter(|name| !is_known(name)) {
@@ -23,14 +23,8 @@ pub(super) fn check_names(variables: &Variables) -> Result<(), EnvError> {
             .get(name)
             .is_ok_and(|value| value.is_some_and(|value| value.eq_ignore_ascii_case("never")));
         match intended_setting(name) {
-            Some(intended)
-                if (intended == BOOTSTRAP || intended == VOTE && says_never)
-                    && variables.get(intended)?.is_none() =>
-            {
-                return Err(EnvError::new(
-                    name,
-                    format!("is not a setting of devts: rename it to {intended}"),
-                ));
+            Some(VOTE) if says_never && variables.get(VOTE)?.is_none() => {
+                return Err(EnvError::new(name, format!("is not a setting of devts: rename it to {VOTE}")));
             }
             Some(intended) => {
                 log::warn!(target: "devts", "ignoring the unknown variable {name:?}: did you mean {intended}?");
@@ -45,7 +39,7 @@ pub(super) fn check_names(variables: &Variables) -> Result<(), EnvError> {
 }
 
 fn settings() -> impl Iterator<Item = &'static str> {
-    [SEEDS, EXPECT, BOOTSTRAP, START_ALONE, VOTE, ZONE, HEALTH, SKIP, CLUSTER, BIND, ADVERTISE, DATA]
+    [SEEDS, EXPECT, START_ALONE, VOTE, ZONE, HEALTH, SKIP, CLUSTER, BIND, ADVERTISE, DATA]
         .into_iter()
         .chain([KEY_FILE, KEYS])
         .chain(CERTIFICATE_FILES)
@@ -91,7 +85,7 @@ mod tests {
         ] {
             assert_eq!(intended_setting(name), Some(intended), "{name}");
         }
-        for name in ["DEV_DATA", "DEV_BOOTSTRAP", "DEVTS_PORT", "PATH", ""] {
+        for name in ["DEV_DATA", "DEVTS_BOOTSTRAP", "DEVTS_PORT", "PATH", ""] {
             assert_eq!(intended_setting(name), None, "{name}");
         }
     }

@@ -12,12 +12,13 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 
-/// Builds the command for a single-node cluster at `address`. It has no data directory, and so no store.
+/// Builds the command for a single-node cluster at `address`. It has no key and no data directory, and so
+/// no store.
 pub(crate) fn alone(address: &str, http_port: u16) -> Command {
     let mut command = Command::new(program("service"));
     command.envs([("DEVTS_SEEDS", address), ("DEVTS_BIND", address)]);
     command.envs([("DEVTS_EXPECT", "1"), ("DEVTS_CLUSTER", "store")]);
-    command.env("DEVTS_KEYS", Keyring::generate().unwrap()).env("HTTP_PORT", http_port.to_string());
+    command.env("HTTP_PORT", http_port.to_string());
     command
 }
 
@@ -40,6 +41,20 @@ fn the_service_does_not_join_without_its_http_port() {
     assert!(!process.logged().concat().contains("cluster port"), "{:?}", process.logged());
 }
 
+#[test]
+fn service_with_a_key_exits_without_its_data_directory() {
+    let directory = Directory::new("no-data");
+    for (data, reason) in [("", "DEVTS_DATA is not set"), ("missing", "mkdir -p")] {
+        let mut command = alone(&free_address(), free_port());
+        command.env("DEVTS_KEYS", Keyring::generate().unwrap()).env("DEVTS_DATA", data);
+        command.current_dir(directory.path());
+        let mut process = Process::run(Runtime::Tokio, command, "without its data directory");
+        process.wait_log(reason);
+        assert!(!process.wait_exit().success());
+    }
+    assert!(!directory.path().join("missing").exists());
+}
+
 /// The settings of three instances on one machine, as in the instructions at the top of `service.rs`.
 struct Deployment {
     directory: Directory,
@@ -50,6 +65,9 @@ impl Deployment {
     fn new(test: &str) -> Deployment {
         let directory = Directory::new(test);
         std::fs::write(directory.path().join("cluster.keys"), Keyring::generate().unwrap()).unwrap();
+        for instance in 0..3 {
+            std::fs::create_dir(directory.path().join(format!("data-{instance}"))).unwrap();
+        }
         Deployment { directory, addresses: [(); 3].map(|()| free_address()) }
     }
 
@@ -57,9 +75,10 @@ impl Deployment {
         self.start_with(instance, &[])
     }
 
-    /// Starts an instance that runs only a `Kv`, as earlier versions of the service do.
+    /// Starts an instance that runs only a `Kv`, as earlier versions of the service do. That is only
+    /// possible without a key.
     fn start_without_store(&self, instance: usize) -> Site {
-        self.start_with(instance, &[("DEVTS_DATA", "")])
+        self.start_with(instance, &[NO_KEY, ("DEVTS_DATA", "")])
     }
 
     fn start_with(&self, instance: usize, overrides: &[(&str, &str)]) -> Site {
@@ -93,6 +112,7 @@ fn wait_for(site: &Site, path: &str, status: u16, text: &str) {
     );
 }
 
+const NO_KEY: (&str, &str) = ("DEVTS_KEY_FILE", "");
 const READY: &str = "ready\n";
 const NEW_STORE: &str = "node `raft-store` is not ready: the first start of a store waits for 3 nodes";
 const NO_QUORUM: &str = "node `raft-store` is not ready: the store has no quorum";
@@ -160,7 +180,7 @@ fn rolling_upgrade_that_adds_the_store_keeps_the_service_ready() {
             upgraded.process.wait_log(&format!("left: kv {}", deployment.addresses[instance]));
             assert_eq!(get(upgraded, "/ready").0, 200, "while instance {instance} is down");
         }
-        sites[instance] = deployment.start(instance);
+        sites[instance] = deployment.start_with(instance, &[NO_KEY]);
         wait_for(&sites[instance], "/ready", 200, READY);
     }
     wait_for(&sites[2], "/ready/store", 200, READY);
@@ -220,30 +240,11 @@ fn sigterm_lets_a_request_in_flight_use_the_store_and_exits_with_success() {
 #[test]
 fn unknown_variables_are_logged() {
     let mut command = alone(&free_address(), free_port());
-    command.envs([("DEVTS_ADVERTIZE", "a"), ("DEVTS_DATA_DIR", "data")]);
+    command.envs([("DEVTS_ADVERTIZE", "a"), ("DEVTS_DATA_DIR", "data"), ("DEVTS_BOOTSTRAP", "no")]);
     let process = Process::run(Runtime::Tokio, command, "with unknown variables");
     process.wait_log("\"DEVTS_ADVERTIZE\": did you mean DEVTS_ADVERTISE?");
     process.wait_log("unknown variable \"DEVTS_DATA_DIR\"");
-}
-
-/// 0.1.1 did not expand `~`, and created such a directory.
-#[test]
-fn data_in_a_directory_named_tilde_stays_in_use() {
-    let directory = Directory::new("tilde");
-    let start = |data| {
-        let mut command = Command::new(program("service"));
-        command.env("HOME", directory.path()).env("DEVTS_DATA", data);
-        let site = start_in(&directory, command);
-        wait_for(&site, "/ready/store", 200, READY);
-        site
-    };
-    let mut site = start("./~/shop");
-    assert_eq!(put(&site, "/unique/ada", "Lovelace"), 200);
-    site.process.kill();
-
-    let site = start("~/shop");
-    site.process.wait_log("is not expanded because");
-    wait_for(&site, "/unique/ada", 200, "Lovelace");
+    process.wait_log("unknown variable \"DEVTS_BOOTSTRAP\"");
 }
 
 /// The service sees plain files in place of its cgroup, so that the test controls the usage.

@@ -18,7 +18,6 @@ fn node_keeps_running_while_its_log_output_is_blocked() {
     thread::spawn(move || while pipe.write_all(&[b'\n'; 4096]).is_ok() {}); // keeps the pipe full
 
     let [first, second, third] = [(); 3].map(|()| free_address());
-    let key = devts::security::Keyring::generate().unwrap();
     let start = |address: &str, has_log: bool| {
         let port = free_port();
         let service = alone(address, port);
@@ -26,7 +25,7 @@ fn node_keeps_running_while_its_log_output_is_blocked() {
         let script = if has_log { r#"exec "$0""# } else { r#"exec "$0" 2>"$1""# };
         command.args(["-c", script]).arg(service.get_program()).arg(&log);
         command.envs(service.get_envs().filter_map(|(name, value)| Some((name, value?))));
-        command.env("DEVTS_KEYS", &key).env("DEVTS_SEEDS", &first);
+        command.env("DEVTS_SEEDS", &first);
         Site { process: Process::run(Runtime::Tokio, command, address), port }
     };
     let one = start(&first, true);

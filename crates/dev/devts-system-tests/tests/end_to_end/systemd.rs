@@ -34,7 +34,7 @@ fn the_unit_names_the_key_file() {
     std::fs::write(directory.path().join("cluster.keys"), Keyring::generate().unwrap()).unwrap();
     let address = free_address();
     let mut command = alone(&address, free_port());
-    command.env_remove("DEVTS_KEYS");
+    command.env("DEVTS_DATA", directory.path());
     command.env("DEVTS_KEY_FILE", file.replace("/etc/store", &directory.path().display().to_string()));
     Process::run(Runtime::Tokio, command, "unit").wait_log(&format!("cluster port {address}"));
 }

@@ -26,9 +26,9 @@ async fn process_without_variables_runs_alone(runtime: ArcRuntime) {
     for variables in
         [vec![], empty.map(|name| (name, "")).to_vec(), empty.map(|name| (name, "\"\"\r")).to_vec()]
     {
-        let process = process(&variables);
+        let process = process(&variables).with_runtime(runtime.clone());
         assert_eq!(process.path("store").unwrap(), Path::new("devts-data").join("store"));
-        let node = process.join(Cache).runtime(runtime.clone()).await.unwrap();
+        let node = process.join(Cache).await.unwrap();
         assert!(node.address().ip().is_loopback());
         assert_eq!(node.expected(), 1);
         process.stop().await.unwrap();
@@ -50,20 +50,21 @@ async fn quotes_spaces_and_line_ends_are_ignored(runtime: ArcRuntime) {
         ("DEVTS_CLUSTER", "\"shop\"\r"),
         ("DEVTS_KEYS", &format!("\"{key}\"\r\n")),
         ("DEVTS_DATA", "\"/var/lib/my shop\" "),
-    ]);
+    ])
+    .with_runtime(runtime.clone());
     assert_eq!(quoted.data_dir().unwrap(), Path::new("/var/lib/my shop"));
-    let node = quoted.join(Cache).runtime(runtime.clone()).await.unwrap();
+    let node = quoted.join(Cache).await.unwrap();
     assert_eq!((node.view().len(), node.expected(), node.address().port()), (2, 2, 2234));
     quoted.stop().await.unwrap();
     founder.stop().await.unwrap();
 }
 
 async fn later_nodes_inherit_whether_they_may_bootstrap(runtime: ArcRuntime) {
-    for (value, is_allowed) in [("", true), ("auto", true), ("never", false), ("NEVER", false)] {
-        let process = process(&[("DEVTS_BOOTSTRAP", value)]);
-        let first = process.join(Cache).runtime(runtime.clone()).await.unwrap();
+    for is_allowed in [true, false] {
+        let process = process(&[]);
+        let first = process.join(Cache).bootstrap(is_allowed).runtime(runtime.clone()).await.unwrap();
         let later = process.join(Cache).await.unwrap();
-        assert_eq!([first.may_bootstrap(), later.may_bootstrap()], [is_allowed; 2], "{value:?}");
+        assert_eq!([first.may_bootstrap(), later.may_bootstrap()], [is_allowed; 2]);
         process.stop().await.unwrap();
     }
 }
@@ -128,13 +129,12 @@ async fn join_errors_name_the_variable(runtime: ArcRuntime) {
 #[test]
 fn invalid_variables_are_named() {
     let long_name = "n".repeat(256);
-    let cases: [(&[(&str, &str)], &str); 20] = [
+    let cases: [(&[(&str, &str)], &str); 19] = [
         (&[("DEVTS_HEALTH", "off")], "DEVTS_HEALTH is \"off\": set it to `enforce` or `report`"),
         (&[("DEVTS_VOTES", "never")], "DEVTS_VOTES is not a setting of devts: rename it to DEVTS_VOTE"),
         (&[("DEVTS_VOTE", "no")], "DEVTS_VOTE is \"no\": set it to `auto` or `never`"),
         (&[("DEVTS_ZONE", "$(ZONE)")], "DEVTS_ZONE is \"$(ZONE)\": set it to a name"),
         (&[("DEVTS_ZONE", "a\nb")], "DEVTS_ZONE is \"a\\nb\": set it to a name"),
-        (&[("DEVTS_BOOTSTRAP", "no")], "DEVTS_BOOTSTRAP is \"no\": set it to `auto` or `never`"),
         (&[("DEVTS_START_ALONE", "maybe")], "DEVTS_START_ALONE is \"maybe\""),
         (&[("DEVTS_SEEDS", ""), ("DEVTS_ADVERTISE", "a:2233")], "DEVTS_SEEDS is not set, although"),
         (&[("DEVTS_SEEDS", "a:2233,http://b:2233")], "DEVTS_SEEDS is invalid: \"http://b:2233\" is a URL"),
@@ -165,8 +165,9 @@ fn path_needs_a_data_directory_in_a_cluster_and_stays_inside_it() {
     assert!(error.starts_with("DEVTS_DATA is not set") && error.ends_with("unset DEVTS_SEEDS"), "{error}");
     let (_, hint) = error.split_once("such as ").unwrap();
     assert!(Path::new(hint).is_absolute(), "the example must be a path of this system: {error}");
-    let clustered = clustered.with_data("data");
-    assert_eq!(clustered.path("store").unwrap(), Path::new("data").join("store"));
+    let data = devts_harness::Directory::new("clustered");
+    let clustered = clustered.with_data(data.path());
+    assert_eq!(clustered.path("store").unwrap(), data.path().join("store"));
     for name in ["", ".", "../store", "/store"] {
         clustered.path(name).unwrap_err();
     }

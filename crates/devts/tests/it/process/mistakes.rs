@@ -1,8 +1,10 @@
 //! Common mistakes in the `DEVTS_*` variables: a misplaced secret, a misspelled name, and a path that no
 //! shell has expanded.
 
+use super::Cache;
 use devts::Process;
 use devts::security::Keyring;
+use devts_fixtures::with_world;
 use std::path::Path;
 
 /// Returns everything that a program could print about the error that these variables cause.
@@ -21,7 +23,7 @@ fn key_in_the_wrong_place_is_not_printed() {
         let error = error_of(&[("DEVTS_KEY_FILE", pasted)]);
         assert!(!error.to_lowercase().contains(digits) && error.contains("DEVTS_KEYS"), "{error}");
     }
-    for name in ["DEVTS_SEEDS", "DEVTS_EXPECT", "DEVTS_BOOTSTRAP"] {
+    for name in ["DEVTS_SEEDS", "DEVTS_EXPECT", "DEVTS_VOTE"] {
         let error = error_of(&[(name, &format!("{key}:x"))]);
         assert!(error.starts_with(name) && !error.contains(digits), "{error}");
     }
@@ -42,12 +44,23 @@ fn pem_text_in_place_of_a_path_is_not_printed() {
 }
 
 #[test]
-fn misspelled_bootstrap_guard_is_an_error() {
-    for name in ["DEVTS_BOOSTRAP", "DEVST_BOOTSTRAP", "devts_bootstrap", "\u{feff}DEVTS_BOOTSTRAP"] {
+fn misspelled_refusal_to_vote_is_an_error() {
+    for name in ["DEVTS_VOT", "DEVST_VOTE", "devts_vote", "\u{feff}DEVTS_VOTE"] {
         let error = error_of(&[(name, "never")]);
-        assert!(error.starts_with(name) && error.contains("rename it to DEVTS_BOOTSTRAP"), "{error}");
+        assert!(error.starts_with(name) && error.contains("rename it to DEVTS_VOTE"), "{error}");
     }
-    Process::from_vars([("DEVTS_BOOSTRAP", ""), ("DEVTS_KEY", "read by the program itself")]).unwrap();
+    Process::from_vars([("DEVTS_VOT", ""), ("DEVTS_KEY", "read by the program itself")]).unwrap();
+}
+
+/// 0.1.6 read `DEVTS_BOOTSTRAP`, so deployments may still set it.
+#[test]
+fn leftover_bootstrap_variable_does_not_stop_a_start() {
+    for variable in [("DEVTS_BOOTSTRAP", "never"), ("DEVTS_BOOTSTRAP", "no"), ("DEVTS_BOOSTRAP", "never")] {
+        with_world(1, async |world| {
+            let process = Process::from_vars([variable]).unwrap().with_runtime(world.machine("n1"));
+            assert!(process.join(Cache).await.unwrap().may_bootstrap(), "{variable:?}");
+        });
+    }
 }
 
 #[test]
@@ -61,51 +74,15 @@ fn tilde_in_a_path_is_the_home_directory() {
 }
 
 #[test]
-fn percent_signs_in_a_path_need_not_be_a_variable() {
-    for path in ["/srv/a%20b%20c", "/srv/%E4%B8%AD", "/srv/100%", "/srv/%", "/srv/%%"] {
-        let process = Process::from_vars([("DEVTS_DATA", path)]).unwrap();
+fn tilde_without_a_home_directory_is_an_error() {
+    let error = error_of(&[("DEVTS_DATA", "~/shop")]);
+    assert!(error.starts_with("DEVTS_DATA") && error.contains("absolute path"), "{error}");
+}
+
+#[test]
+fn all_other_characters_of_a_path_are_literal() {
+    for path in ["~ada/shop", "./~/shop", "$HOME/shop", "/srv/${NAME}", "/srv/%USER%", "/srv/shop # volume"] {
+        let process = Process::from_vars([("HOME", "/home/ada"), ("DEVTS_DATA", path)]).unwrap();
         assert_eq!(process.data_dir().unwrap(), Path::new(path));
-    }
-}
-
-#[test]
-fn path_that_needs_a_shell_is_an_error() {
-    for value in [
-        "~/shop",
-        "~ada/shop",
-        "$HOME/shop",
-        "/srv/${NAME}",
-        "/srv/shop-$(POD_NAME)",
-        r"%LOCALAPPDATA%\shop",
-        "/srv/%USER%",
-    ] {
-        let error = error_of(&[("DEVTS_DATA", value)]);
-        assert!(error.starts_with("DEVTS_DATA") && error.contains("absolute path"), "{error}");
-    }
-}
-
-/// `docker run --env-file` and systemd take the rest of the line as the value.
-#[test]
-fn comment_after_a_path_is_an_error() {
-    for value in ["/srv/shop   # on the volume", "/srv/shop\t# volume", "\"/srv/shop\" # volume", "~/shop #"]
-    {
-        let error = error_of(&[("HOME", "/home/ada"), ("DEVTS_DATA", value)]);
-        assert!(error.starts_with("DEVTS_DATA") && error.contains("a line of its own"), "{error}");
-    }
-    for path in ["/srv/disk #2/shop", "/srv/c#/shop", "/srv/team #ops/shop"] {
-        let process = Process::from_vars([("DEVTS_DATA", path)]).unwrap();
-        assert_eq!(process.data_dir().unwrap(), Path::new(path));
-    }
-}
-
-#[test]
-fn existing_directory_keeps_a_name_that_looks_like_a_comment() {
-    let directory = devts_harness::Directory::new("comment");
-    let path = directory.path().join("shop # on the volume");
-    std::fs::create_dir(&path).unwrap();
-    let home = directory.path().to_str().unwrap();
-    for value in [path.to_str().unwrap(), "~/shop # on the volume"] {
-        let process = Process::from_vars([("HOME", home), ("DEVTS_DATA", value)]).unwrap();
-        assert_eq!(process.data_dir().unwrap(), path);
     }
 }

@@ -1,5 +1,6 @@
 //! `Process`: several nodes that share a port, their settings and their shutdown.
 
+mod data_directory;
 mod environment;
 mod faults;
 mod in_code;
