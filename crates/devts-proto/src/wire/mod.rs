@@ -25,6 +25,7 @@ pub use error::DecodeError;
 pub use frame::{Frame, LANES, RefuseCode};
 #[doc(hidden)]
 pub use frozen_texts::RequiredCredential;
+pub(crate) use hello::OVERDRAFT;
 pub use hello::{ASKS_FOR_DIAL_BACK, DIALS_BACK, ENCRYPTED, ID_IS_FREE};
 pub(crate) use hello::{CLUSTER_ID, INTERESTS, OVERDRAFT};
 pub use hello::{FOUNDS_BY_MAJORITY, Hello, SEES_MAJORITY, VOTE, cluster_hash};
