@@ -3,7 +3,7 @@
 use crate::failure::Failure;
 use crate::kinds;
 use crate::nodes::Nodes;
-use crate::output::Lines;
+use crate::output::{Lines, note};
 use devts::__private::{RequiredCredential, founding};
 use devts::closures::{App, AppNode};
 use devts::errors::{JoinError, Refusal};
@@ -24,6 +24,8 @@ use std::time::{Duration, Instant};
 
 /// How long a command tolerates having no live link to any member before it fails.
 const LOST_AFTER: Duration = Duration::from_secs(5);
+
+const PORT_POLL: Duration = Duration::from_millis(200);
 
 /// The maximum number of resolved addresses to try for one host name.
 const MAX_ADDRESSES: usize = 32;
@@ -104,6 +106,30 @@ impl Access {
     /// Returns the request timeout.
     pub(crate) fn timeout(&self) -> Duration {
         Duration::from_secs(self.timeout)
+    }
+
+    /// Returns the arguments with which another command reaches the same cluster.
+    pub(crate) fn arguments(&self) -> String {
+        let mut words = vec![self.address.clone()];
+        let path = |path: &PathBuf| path.display().to_string();
+        words.extend(self.key_file.iter().flat_map(|file| ["--key".into(), path(file)]));
+        words.extend((!self.certificates.is_empty()).then(|| "--certificates".into()));
+        words.extend(self.certificates.iter().map(path));
+        words.extend(self.cluster.iter().flat_map(|name| ["--cluster".into(), name.clone()]));
+        Vec::from_iter(words.iter().map(|word| founding::quote(word))).join(" ")
+    }
+
+    /// Waits until a port is open, for a command that follows the start of the instances. After the timeout,
+    /// the join reports the error.
+    pub(crate) fn await_port(&self) {
+        let until = Instant::now() + self.timeout();
+        let mut has_noted = false;
+        while probe_seeds(&self.address.to_seeds(), self.timeout()).is_err() && Instant::now() < until {
+            if !std::mem::replace(&mut has_noted, true) {
+                note(format!("waiting for an instance at {}", self.address));
+            }
+            thread::sleep(PORT_POLL);
+        }
     }
 
     /// Fails if `--via` is given, for a command that would otherwise ignore it.

@@ -97,7 +97,7 @@ impl Backup {
             BackupError::Down { kind } => Failure::not_found(format!(
                 "cannot take a backup: {error}. If you have removed that kind from the program, run \
                  `devts retire {} {}`",
-                quote(&self.access.address),
+                self.access.arguments(),
                 quote(kind)
             )),
             _ => explain(error).context("cannot take a backup"),

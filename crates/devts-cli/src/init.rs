@@ -7,6 +7,11 @@ use crate::output::{json, line, note, one_line};
 use devts::settings::ToSeeds;
 use devts_nodes::creation::{self, Initialized};
 use serde_json::json;
+use std::pin::pin;
+use std::time::Duration;
+
+/// A first start usually takes less than this.
+const NOTE_AFTER: Duration = Duration::from_secs(5);
 
 /// Create a cluster, once in its life
 ///
@@ -17,6 +22,9 @@ use serde_json::json;
 ///
 /// The exit code is 7 if a kind is still waiting afterwards.
 #[derive(clap::Args, Debug)]
+#[command(mut_arg("timeout", |timeout| {
+    timeout.default_value("30").help("Timeout for reaching the cluster, and for the first start of its kinds")
+}))]
 pub(crate) struct Init {
     #[command(flatten)]
     access: Access,
@@ -37,6 +45,7 @@ impl Init {
             ));
         }
         self.access.refuse_via("`init` concerns the whole cluster. To create one kind, pass `--kind`")?;
+        self.access.await_port();
         self.access.run_on_cluster(async |guest| self.init(guest).await).await
     }
 

@@ -133,8 +133,8 @@ impl Init {
         }
         if chosen.is_empty() {
             return Err(Error::msg(format!(
-                "the instance at {instance} has no disk machine that waits for its first start, so there is \
-                 nothing to import"
+                "the instance at {instance} has no files of a disk machine that waits for its first start, so \
+                 there is nothing to import"
             )));
         }
         node.sleep(QUIET_TIME).await; // its peers must know of the choice before they may found the store

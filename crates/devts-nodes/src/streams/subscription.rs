@@ -118,7 +118,7 @@ async fn next_alarm(streams: Streams, cursor: Cursor) -> Alarm {
              snapshots, cursors repeat, and clients that return later can skip messages without `Lagged`: stop \
              all instances, remove their subdirectory `streams`, start them, and run `{}`. Otherwise, a client \
              has made the cursor up",
-            founding::init_command(node, &format!(" --kind {}", founding::quote(node.kind())))
+            founding::init_kind_command(node)
         );
         warn_throttled(node, module_path!(), "rolled back", text);
         return Alarm::CursorDoesNotExist;

@@ -7,6 +7,7 @@ use crate::diagnostics::queries::Topic;
 use crate::members::member::Member;
 use crate::message::record::{Holding, RecordRequest};
 use crate::queues::command::Command;
+use crate::text::shell::quote;
 use devts_proto::NodeId;
 use devts_proto::cluster_record::{ClusterRecord, IdState, KindState};
 use futures_util::future::join_all;
@@ -57,9 +58,16 @@ pub fn obstacle(node: &Cluster) -> Option<String> {
     node.core.why_not_founding()
 }
 
-/// Returns the `devts init` command for this node's instance. Each of the `arguments` follows a space.
-pub fn init_command(node: &Cluster, arguments: &str) -> String {
-    node.core.init_command(arguments)
+/// Returns the command that lets this node's kind start empty.
+pub fn init_kind_command(node: &Cluster) -> String {
+    node.core.init_kind_command()
+}
+
+/// Returns the command that chooses the files of an instance for this node's kind. It has a placeholder for
+/// the address, because this instance may have the wrong files.
+pub fn import_command(node: &Cluster) -> String {
+    let core = &node.core;
+    format!("devts init ADDRESS --import --kind {}{}", quote(&core.kind), core.founding.settings.access)
 }
 
 /// What a member reports about its data.

@@ -144,7 +144,6 @@ impl Core {
     /// Describes why this node must not found its kind, and the ways on.
     pub(crate) fn why_not_founding(&self) -> Option<String> {
         let kind = &self.kind;
-        let init_kind = || self.init_command(&format!(" --kind {}", quote(kind)));
         Some(match self.obstacle()? {
             Obstacle::NotCreated => format!(
                 "the cluster has not been created, or its data is missing. If this is its first start, run \
@@ -154,12 +153,12 @@ impl Core {
             Obstacle::Recorded => format!(
                 "the data of `{kind}` is missing: the cluster has had it, but no running instance has it. Start \
                  the instances that have it, or restore a backup. To give that data up and start empty, run `{}`",
-                init_kind()
+                self.init_kind_command()
             ),
             Obstacle::Forbidden => format!(
                 "`{kind}` has not been created, and `bootstrap(false)` leaves that to an operator. If this node \
                  should start empty, run `{}`",
-                init_kind()
+                self.init_kind_command()
             ),
             Obstacle::Alone => format!(
                 "this instance has started alone, and has no data of `{kind}`. Start the other instances, or \
@@ -172,9 +171,13 @@ impl Core {
     }
 
     /// Returns the `devts init` command for this instance. Each of the `arguments` follows a space.
-    pub(crate) fn init_command(&self, arguments: &str) -> String {
+    fn init_command(&self, arguments: &str) -> String {
         let address = quote(&self.address().to_string());
         format!("devts init {address}{arguments}{}", self.founding.settings.access)
+    }
+
+    pub(crate) fn init_kind_command(&self) -> String {
+        self.init_command(&format!(" --kind {}", quote(&self.kind)))
     }
 
     /// Returns why the record, or the wait for data, keeps this node from serving.
@@ -193,7 +196,7 @@ impl Core {
             // Backups no longer insist on this kind, so new data in it would be at risk.
             Some(KindState::Retired) if founding.holding() == Holding::Data => format!(
                 "`{kind}` has been retired. Remove it from the program, or to use its data again, run `{}`",
-                self.init_command(&format!(" --kind {}", quote(kind)))
+                self.init_kind_command()
             ),
             _ => return None,
         };

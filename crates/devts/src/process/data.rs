@@ -5,6 +5,7 @@ use super::{Process, Settings};
 use crate::api::setting::Setting;
 use crate::error::Error;
 use crate::sync::lock;
+use crate::text::shell::quote;
 use devts_rt::{Disk, Runtime};
 use std::io;
 use std::path::{Component, Path, PathBuf};
@@ -98,10 +99,8 @@ fn existing_directory(data: Option<PathBuf>, runtime: Option<&dyn Runtime>) -> R
 fn mkdir_command(path: &str) -> String {
     if cfg!(windows) {
         format!("mkdir \"{path}\"") // `cmd.exe` would take `-p` for another directory
-    } else if path.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
-        format!("mkdir -p {path}")
     } else {
-        format!("mkdir -p '{}'", path.replace('\'', r"'\''"))
+        format!("mkdir -p {}", quote(path))
     }
 }
 

@@ -26,7 +26,7 @@ fn fail_seed(env: &mut Env, join: &mut Join) {
 fn a_node_whose_seeds_fail_founds_a_cluster() {
     let (mut env, mut join) = start(Config::default());
     fail_seed(&mut env, &mut join);
-    assert_eq!(env.out.pop_front(), Some(Output::Joined { donors: Vec::new() }));
+    assert_eq!(env.out.pop_back(), Some(Output::Joined { donors: Vec::new() }));
 }
 
 #[test]

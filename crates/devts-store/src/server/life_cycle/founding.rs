@@ -95,10 +95,10 @@ impl Known {
                     )
                 };
                 format!(
-                    "cannot found the store, because the databases to import differ: {}. To choose this \
-                     instance's, run `{}`. To choose another one, use its address",
+                    "cannot found the store, because the databases to import differ: {}. To choose one, run \
+                     `{}` with the address of its instance",
                     Vec::from_iter(offers.candidates().map(describe)).join(", "),
-                    founding::init_command(cx, &format!(" --import --kind {}", founding::quote(cx.kind())))
+                    founding::import_command(cx)
                 )
             }
         }
@@ -238,7 +238,9 @@ impl Server {
 
     /// Returns whether this node has files that can be chosen.
     pub(crate) fn choose_import(&mut self, cx: &mut Cx) -> bool {
-        if self.phase.member().is_some() || self.common.host.initial_files().is_none() {
+        if self.phase.member().is_some()
+            || self.common.host.initial_files().is_none_or(|files| files.size == 0)
+        {
             return false;
         }
         let is_blank = matches!(&self.phase, Phase::Blank(blank) if blank.founding == Founding::Unprepared);
