@@ -55,8 +55,15 @@ impl Init {
             import_from: self.import.then_some(guest.hosts[0].address),
             timeout: self.access.timeout(),
         };
-        let done =
-            init.run(guest).await.map_err(|error| Failure::from(error).context("cannot initialize"))?;
+        let mut running = pin!(init.run(guest));
+        let done = match guest.with_timeout(NOTE_AFTER, &mut running).await {
+            Ok(done) => done,
+            Err(_) => {
+                note("waiting for the kinds to start. A store needs all expected instances for that");
+                running.await
+            }
+        };
+        let done = done.map_err(|error| Failure::from(error).context("cannot initialize"))?;
         let printed = if self.access.json { print_json(&done) } else { print(&done) };
         for (kind, reason) in &done.waiting {
             note(format!("`{kind}` is waiting: {reason}"));

@@ -678,7 +678,7 @@ fn warnings_of(node: &Cluster, text: &str) -> usize {
 }
 
 #[test]
-fn node_warns_if_it_starts_from_nothing_although_bootstrap_is_forbidden() {
+fn node_that_waits_for_its_data_logs_the_command_that_ends_the_wait() {
     capture_log();
     with_world(71, async |world| {
         let [n1, n2] = ["n1", "n2"].map(|name| Arc::new(world.machine(name)) as common::ArcRuntime);
@@ -686,7 +686,7 @@ fn node_warns_if_it_starts_from_nothing_although_bootstrap_is_forbidden() {
             let node = ledger(runtime, "n1:4000").bind(4000).data(directory).bootstrap(may_bootstrap);
             let node = node.await.unwrap();
             world.sleep(Duration::from_secs(1)).await;
-            (warnings_of(&node, "starting with an empty state"), node)
+            (warnings_of(&node, &format!("run `devts init {}`", node.address())), node)
         };
         let (warnings, first) = start(&n1, "kept", true).await;
         assert_eq!(warnings, 0, "this may be the first start");

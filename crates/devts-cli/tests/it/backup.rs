@@ -76,9 +76,9 @@ fn backup_is_piped_into_a_restore_with_or_without_a_temporary_directory() {
 }
 
 #[test]
-fn strict_backup_keeps_its_file_and_exits_with_7_if_data_may_be_missing() {
+fn backup_fails_and_keeps_the_earlier_file_until_a_missing_kind_is_retired() {
     for is_killed in [true, false] {
-        let root = std::env::temp_dir().join(format!("devts-cli-backup-strict-{}", std::process::id()));
+        let root = std::env::temp_dir().join(format!("devts-cli-backup-missing-{}", std::process::id()));
         let store = store_node(&root, 1, None);
         let stateless = Member::run(2, Some(store.address()), Quiet);
         let counter = Member::of(devts::join(store.address(), Counter(0)).data(root.join("counter")));
@@ -87,21 +87,24 @@ fn strict_backup_keeps_its_file_and_exits_with_7_if_data_may_be_missing() {
         let file = root.join("backup").display().to_string();
         let parts = || Backup::from_bytes(fs::read(&file).unwrap()).unwrap().parts().len();
         let backup = ["backup", &store.port(), &file];
-        let strict = [&backup[..], &["--strict"]].concat();
-        text(&strict);
+        let retire = ["retire", &store.port(), "counter"];
+        text(&backup);
         assert_eq!(parts(), 2);
+        assert!(failure(&retire).1.contains("still runs `counter`"));
 
         if !is_killed {
             counter.block_on(counter.node.stop()).unwrap();
         }
         counter.kill();
         store.wait_for(2);
-        let (code, notes) = failure(&strict);
-        assert_eq!((code, parts()), (7, 1), "{notes}");
-        assert!(notes.lines().last().unwrap().contains("`counter`"), "{notes}");
-        assert_eq!(notes.contains("NOT BACKED UP"), is_killed, "{notes}");
+        let quickly = [&backup[..], &["--timeout", "2"]].concat();
+        let (code, notes) = failure(&quickly);
+        assert_eq!((code, parts()), (4, 2), "{notes}");
+        assert!(notes.contains(&format!("`devts {}`", retire.join(" "))), "{notes}");
+        text(&[&backup[..], &["--via", "raft-store"]].concat());
+        assert_eq!(text(&retire), "retired counter\n");
         text(&backup);
-        text(&[&strict[..], &["--via", "raft-store"]].concat());
+        assert_eq!(parts(), 1);
         stateless.kill();
         store.kill();
         fs::remove_dir_all(root).unwrap();

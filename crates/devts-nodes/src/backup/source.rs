@@ -17,7 +17,7 @@ impl Backups {
             (node, self.survey_responsive(kind, node).await)
         };
         match describe_other_store(kind, node, &nodes) {
-            Some(why) if !is_stale && self.only.is_none() => return Err(BackupError::Refused { why }),
+            Some(why) if !self.accepts_part(is_stale) => return Err(BackupError::Refused { why }),
             Some(warning) => self.warn(&warning),
             None => {}
         }

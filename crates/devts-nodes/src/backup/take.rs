@@ -34,8 +34,8 @@ impl Backups {
     /// # Errors
     ///
     /// Fails unless it can read every kind of which the cluster has had data, and that has not been
-    /// [retired](Backups::retire). That includes a kind of which no node runs, a store without a quorum, and
-    /// a second store of one kind that has data. [`only`](Backups::only) then backs up the kinds one by one.
+    /// [retired](Backups::retire). That includes a kind of which no node runs, a store without a quorum, a
+    /// second store of one kind that has data, and a state with gaps. [`only`](Backups::only) then backs up the kinds one by one.
     pub async fn take(&self) -> Result<Backup, BackupError> {
         self.take_all(false, None).await
     }

@@ -33,6 +33,13 @@ impl Backups {
         let after = if is_stale { Vec::new() } else { replicas.emitted() };
         let saved = self.download_state(kind, node_of(source), &BackupRequest::Save { after }).await?;
         let missing = self.describe_state(saved.clone()).await?.missing_events;
+        if missing > 0 && !self.accepts_part(is_stale) {
+            let why = format!(
+                "even the best replica of `{kind}` is missing {missing} events. Start the instances that may have \
+                 them, or pass `--stale` to save what that replica has"
+            );
+            return Err(BackupError::Refused { why });
+        }
         let omission = (missing > 0).then(|| {
             let reason =
                 format!("a part of the state. It is INCOMPLETE, because even its best replica is missing {missing} events");

@@ -396,9 +396,10 @@ fn backup_comes_from_the_most_complete_replica_and_reports_its_gaps() {
         service.sleep(300 * SECOND).await;
         service.cluster.heal();
         service.sleep(150 * SECOND).await;
-        let backup = service.backups().take().await?;
+        let refusal = service.backups().take().await.unwrap_err().to_string();
+        assert!(refusal.contains("`words#a` is missing 2 events"), "{refusal}");
+        let backup = service.backups().take_stale().await?;
         assert!(backup.to_string().ends_with("is missing 2 events"), "{backup}");
-        assert_eq!(backup.kinds_with_missing_data(), ["words#a"]);
         service.backups().replace(&backup).await?;
         service.assert_everywhere(&["x", "y", "z"]).await;
         assert!(!service.backups().take().await?.to_string().contains("INCOMPLETE"));

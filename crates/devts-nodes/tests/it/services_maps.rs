@@ -212,7 +212,7 @@ fn backup_notices_a_map_that_is_down_although_the_oldest_instance_is_frozen() {
 
 /// The backup is taken by an instance that has started too late to see either node go.
 #[test]
-fn last_node_of_a_map_decides_whether_it_is_retired() {
+fn map_is_missing_until_it_is_retired_however_its_last_node_has_gone() {
     for is_last_killed in [false, true] {
         with_shop(3, MAPS, async |shop| {
             shop.restart(2..3, &[], Disks::Lost).await?;
@@ -228,28 +228,27 @@ fn last_node_of_a_map_decides_whether_it_is_retired() {
             shop.restart(2..3, &[], Disks::Kept).await?;
             shop.cluster.world().sleep(10 * SECOND).await;
 
-            let backup = shop.instance(2).await?.services.backups().take().await;
-            let missing = backup.map(|backup| backup.kinds_with_missing_data().to_vec());
-            let kind = String::from("kv#carts");
-            assert_eq!(
-                missing,
-                if is_last_killed { Err(BackupError::Down { kind }) } else { Ok(vec![kind]) }
-            );
+            let backups = shop.instance(2).await?.services.backups();
+            assert_eq!(backups.take().await.err(), Some(BackupError::Down { kind: "kv#carts".into() }));
+            backups.retire("kv#carts").await?;
+            assert!(!backups.take().await?.to_string().contains("kv#carts"));
             Ok(())
         });
     }
 }
 
 #[test]
-fn backup_without_a_store_lists_a_map_that_has_stopped() -> Result {
+fn backup_without_a_store_fails_for_a_map_that_has_stopped() -> Result {
     devts::sim::block_on(1, async |runtime| {
         let process = Process::new(());
         let carts = process.join(Kv::default()).name("carts").runtime(runtime).await?;
         process.join(Kv::default()).name("likes").await?.stop().await?;
         carts.sleep(SECOND).await;
-        let backup = Backups::new(&carts).take().await?;
+        let backups = Backups::new(&carts);
+        assert_eq!(backups.take().await.err(), Some(BackupError::Down { kind: "kv#likes".into() }));
+        let backup = backups.only("kv#carts").take().await?;
         assert_eq!(backup.parts()[0].kind.as_deref(), Some("kv#carts"));
-        assert!(backup.to_string().ends_with("omits kv#likes: all its nodes have stopped"), "{backup}");
+        assert!(backup.to_string().ends_with("omits kv#likes: another kind was selected"), "{backup}");
         process.stop().await
     })
 }

@@ -25,9 +25,8 @@ pub use error::DecodeError;
 pub use frame::{Frame, LANES, RefuseCode};
 #[doc(hidden)]
 pub use frozen_texts::RequiredCredential;
-pub(crate) use hello::OVERDRAFT;
 pub use hello::{ASKS_FOR_DIAL_BACK, DIALS_BACK, ENCRYPTED, ID_IS_FREE};
-pub(crate) use hello::{CLUSTER_ID, INTERESTS, OVERDRAFT};
+pub(crate) use hello::{CLUSTER_ID, OVERDRAFT};
 pub use hello::{FOUNDS_BY_MAJORITY, Hello, SEES_MAJORITY, VOTE, cluster_hash};
 pub use hint::{DialBack, Hint};
 pub use lists::{encode_have, encode_types, encode_welcome};

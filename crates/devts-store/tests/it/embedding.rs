@@ -143,19 +143,14 @@ fn status_and_voters_wait_for_no_peer() {
 fn messages_name_variables_only_if_the_process_has_read_them() {
     with_hosts(5, async |world, hosts| {
         let in_code = Process::new(()).with_runtime(hosts[0].clone());
-        Services::builder().bootstrap(false).start(&in_code).await?;
+        Services::builder().vote(false).start(&in_code).await?;
         world.sleep(20 * SECOND).await;
-        assert!(in_code.ready().unwrap_err().to_string().contains("`bootstrap(false)`"));
+        assert!(in_code.ready().unwrap_err().to_string().contains("`vote(false)`"));
         assert_eq!(logs::lines("DEVTS_"), [""; 0]);
 
-        let from_variables =
-            Process::from_vars([("DEVTS_BOOTSTRAP", "never")])?.with_runtime(hosts[1].clone());
+        let from_variables = Process::from_vars([("DEVTS_VOTE", "never")])?.with_runtime(hosts[1].clone());
         Services::start(&from_variables).await?;
-        assert!(from_variables.ready().unwrap_err().to_string().contains("DEVTS_BOOTSTRAP=never"));
-
-        let overridden = Process::from_vars([("DEVTS_BOOTSTRAP", "auto")])?.with_runtime(hosts[2].clone());
-        Services::builder().bootstrap(false).start(&overridden).await?;
-        assert!(overridden.ready().unwrap_err().to_string().contains("`bootstrap(false)`"));
+        assert!(from_variables.ready().unwrap_err().to_string().contains("DEVTS_VOTE=never"));
         Ok(())
     });
 }
@@ -176,7 +171,9 @@ fn permission_to_bootstrap_creates_only_one_store() {
         assert!(store.apply(Order::Tea(1)).await.is_err());
         world.sleep(10 * SECOND).await;
         assert_eq!(store.apply(Order::Tea(1)).await, Err(StoreError::NoMajority));
-        assert!(process.ready().unwrap_err().to_string().contains("an empty store is forbidden"));
+        assert!(
+            process.ready().unwrap_err().to_string().contains("the data of `raft-store/stock` is missing")
+        );
         Ok(())
     });
 }

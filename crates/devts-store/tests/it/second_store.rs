@@ -62,7 +62,6 @@ fn stale_backup_of_a_superseded_instance_has_the_superseded_store() {
         let backups = Backups::new(second.node()).on_progress(move |line| printed.with(|all| *all += line));
         let backup = backups.take_stale().await?;
         assert!(lines.get().contains("more than one store"));
-        assert_eq!(backup.kinds_with_missing_data(), ["raft-store"]);
         let elsewhere = start(&hosts[2], &[]).await?;
         Backups::new(elsewhere.node()).replace(&backup).await?;
         assert_eq!(elsewhere.get("key").await?.unwrap().value, "second");
@@ -138,18 +137,18 @@ async fn found_beside_predecessor(
 }
 
 #[test]
-fn backup_of_an_empty_store_reports_the_data_of_its_predecessor_as_missing() {
+fn backup_of_an_empty_store_fails_while_its_predecessor_has_data() {
     with_hosts(4, async |world, hosts| {
         let (voter, replica) = found_beside_predecessor(world, hosts).await?;
         let lines = Shared::<String>::default();
         let printed = lines.clone();
-        let backups = Backups::new(voter.node()).on_progress(move |line| printed.with(|all| *all += line));
-        assert_eq!(backups.take().await?.kinds_with_missing_data(), [voter.node().kind()]);
+        let refusal = Backups::new(voter.node()).take().await.unwrap_err().to_string();
         let other = format!("The instance at {} has another one", replica.node().address());
-        assert!(lines.get().contains(&other), "{}", lines.get());
+        assert!(refusal.contains(&other), "{refusal}");
 
-        let of_predecessor = Backups::new(replica.node()).take_stale().await?;
-        assert!(of_predecessor.kinds_with_missing_data().is_empty(), "the other store has no data");
+        let backups = Backups::new(replica.node()).on_progress(move |line| printed.with(|all| *all += line));
+        backups.take_stale().await?;
+        assert!(!lines.get().contains("another one"), "the other store has no data");
         Ok(())
     });
 }
