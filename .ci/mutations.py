@@ -835,8 +835,8 @@ TESTED = [
      "self.announcer.on_applied(input.index, collected, node);",
      "an observer sees a state before its events are queued",
      "-p devts-store --test it events_are_queued_before_a_local_read_or_an_observer_sees_their_command"),
-    ("bootstrap-stays-allowed", f"{STORE}/server/life_cycle/mod.rs",
-     "is_bootstrap_allowed &= !member.has_had_leader();", "is_bootstrap_allowed &= true;",
+    ("bootstrap-stays-allowed", f"{DEVTS}/node_core/founding.rs",
+     "self.founding.is_requested.store(false, Relaxed);", "",
      "one call of `allow_bootstrap` lets an empty store replace a lost one",
      "-p devts-store --test it permission_to_bootstrap_creates_only_one_store"),
     # ---- one sick instance
