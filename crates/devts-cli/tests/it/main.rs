@@ -8,6 +8,7 @@ mod common;
 #[cfg(unix)]
 mod backup;
 mod calls;
+mod init;
 mod instances;
 mod measure;
 mod named_maps;

@@ -9,6 +9,7 @@ use devts_fixtures::disks::{SYNC_BYTES, directory, power_cycle};
 use devts_fixtures::store::hosts::with_hosts;
 use devts_fixtures::store::ledger::{self, Ledger};
 use devts_fixtures::{SECOND, logs, wait_while};
+use devts_nodes::creation::Init;
 use futures_util::future::{Either, select, try_join_all};
 use std::pin::pin;
 
@@ -21,12 +22,12 @@ const NEW: &[&str] = &[];
 struct Start {
     entries: &'static [&'static str],
     is_declared: bool,
-    may_bootstrap: bool,
+    bootstrap: Option<bool>,
     may_vote: bool,
 }
 
 fn declared(entries: &'static [&'static str]) -> Start {
-    Start { entries, is_declared: true, may_bootstrap: true, may_vote: true }
+    Start { entries, is_declared: true, bootstrap: None, may_vote: true }
 }
 
 fn undeclared(entries: &'static [&'static str]) -> Start {
@@ -34,7 +35,15 @@ fn undeclared(entries: &'static [&'static str]) -> Start {
 }
 
 fn without_bootstrap(start: Start) -> Start {
-    Start { may_bootstrap: false, ..start }
+    Start { bootstrap: Some(false), ..start }
+}
+
+/// Does what `devts init ADDRESS --import` does.
+async fn import_from(instance: &Instance) -> Result {
+    let node = instance.store.node();
+    let init = Init { import_from: Some(node.address()), timeout: 30 * SECOND, ..Init::default() };
+    assert_eq!(init.run(node).await?.created, ["raft-store"]);
+    Ok(())
 }
 
 async fn start(host: &Machine, start: Start) -> Result<Instance> {
@@ -42,8 +51,9 @@ async fn start(host: &Machine, start: Start) -> Result<Instance> {
     ledger::write(&*files, None, &Vec::from_iter(start.entries.iter().map(|entry| Bytes::from(*entry))))?;
     let mut ledger = Ledger::open(files)?;
     ledger.declares_imports = start.is_declared;
-    Instance::start_configured(host, 3, ledger, |node| {
-        node.bootstrap(start.may_bootstrap).vote(start.may_vote)
+    Instance::start_configured(host, 3, ledger, |node| match start.bootstrap {
+        Some(is_allowed) => node.vote(start.may_vote).bootstrap(is_allowed),
+        None => node.vote(start.may_vote),
     })
     .await
 }
@@ -69,7 +79,7 @@ fn imports_that_differ_stop_the_first_start_until_one_is_chosen() {
         assert!(nodes[0].read().await.is_err());
         nodes.iter().for_each(|node| node.assert_cannot_serve("databases to import differ"));
         let errors = logs::lines("databases to import differ");
-        assert!(errors[0].starts_with("ERROR") && errors[0].contains("`bootstrap(false)`"), "{errors:?}");
+        assert!(errors[0].starts_with("ERROR") && errors[0].contains(" --import "), "{errors:?}");
 
         let host = power_cycle(world, &hosts[2]);
         world.sleep(20 * SECOND).await;
@@ -161,14 +171,23 @@ fn import_of_a_non_voter_is_not_passed_over() {
 }
 
 #[test]
-fn largest_of_undeclared_databases_wins_with_a_warning() {
-    with_hosts(6, async |_, hosts| {
+fn undeclared_databases_that_differ_found_no_store_until_one_is_chosen() {
+    with_hosts(6, async |world, hosts| {
         let nodes =
             start_all(hosts, &[undeclared(CURRENT), undeclared(CURRENT), undeclared(OUTDATED)]).await?;
-        assert_all_read(&nodes, OUTDATED).await?;
-        let warnings = logs::lines("because no others are larger");
-        assert!(warnings.len() == 1 && warnings[0].starts_with("WARN"), "{warnings:?}");
-        Ok(())
+        world.sleep(60 * SECOND).await;
+        nodes.iter().for_each(|node| node.assert_cannot_serve("databases to import differ"));
+        import_from(&nodes[1]).await?;
+        assert_all_read(&nodes, CURRENT).await
+    });
+}
+
+#[test]
+fn import_that_its_program_requests_beats_the_others() {
+    with_hosts(10, async |_, hosts| {
+        let requested = Start { bootstrap: Some(true), ..declared(CURRENT) };
+        let starts = [declared(OUTDATED), requested, declared(OUTDATED)];
+        assert_all_read(&start_all(hosts, &starts).await?, CURRENT).await
     });
 }
 
