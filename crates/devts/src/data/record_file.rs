@@ -86,7 +86,10 @@ impl RecordFile {
     /// Makes the latest record durable. This blocks.
     pub(crate) fn save(&self) -> io::Result<()> {
         let _writing = lock(&self.writing);
-        let directory = lock(&self.state).directory.clone().filter(|_| self.needs_saving());
+        if !self.needs_saving() {
+            return Ok(());
+        }
+        let directory = lock(&self.state).directory.clone();
         let Some((disk, Some(_locked))) = directory.map(|(disk, locked)| (disk, locked.upgrade())) else {
             return Ok(());
         };
