@@ -1,8 +1,17 @@
 //! A cluster is created once, and remembers its identity and the kinds that have persistent data.
 
 mod backups;
+mod guest;
+mod init;
+mod instance;
+mod kinds;
+mod random;
+mod replica;
+mod restores;
+mod site;
 mod two_clusters;
 mod volumes;
+mod without_id;
 
 use devts::sim::{Fault, Machine, World};
 

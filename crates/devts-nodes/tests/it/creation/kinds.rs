@@ -1,0 +1,134 @@
+//! Kinds are added, lost and retired in a cluster that exists.
+
+use super::replica::{BASE_KINDS, MAP, STORE};
+use super::site::{Site, with_site};
+use devts::__private::founding::KindState;
+use devts_fixtures::SECOND;
+
+const NEW_KINDS: [&str; 2] = ["raft-store#orders", "kv#carts"];
+
+#[test]
+fn kind_that_has_lost_its_sole_disk_needs_a_request_and_keeps_the_id() {
+    for kind in BASE_KINDS {
+        with_site(1, async |site| {
+            let id = site.create().await;
+            let instance = &site.instances[0];
+            instance.delete_directory(kind);
+            site.restart().await;
+            let command = format!("`devts init {}:4000 --kind {kind}`", instance.machine.ip());
+            site.assert_waiting(&command).await;
+
+            let plain = site.guest().await.init(&[]).await.unwrap();
+            assert!(
+                !plain.is_new && plain.created.is_empty() && plain.waiting.contains_key(kind),
+                "{plain:?}"
+            );
+            site.assert_waiting(&command).await;
+
+            assert_eq!(site.guest().await.init(&[kind]).await.unwrap().created, [kind]);
+            site.until_serving().await;
+            assert_eq!(site.id(), id);
+            // A map or a plain node may get events back from the event histories of the other nodes.
+            if kind == STORE {
+                site.assert_keys(kind, []).await;
+            }
+            for other in BASE_KINDS.into_iter().filter(|other| *other != kind) {
+                site.assert_keys(other, [1]).await;
+            }
+
+            // The request does not cover the next loss.
+            site.write(2).await;
+            instance.delete_directory(kind);
+            site.restart().await;
+            site.assert_waiting(&command).await;
+        });
+    }
+}
+
+/// Upgrades one instance at a time, as soon as the previous one serves.
+async fn roll_out_new_kinds(site: &Site) {
+    site.configure(|settings| settings.kinds.extend(NEW_KINDS.map(String::from)));
+    for instance in &site.instances {
+        instance.restart();
+        site.until_serving().await;
+    }
+}
+
+#[test]
+fn release_adds_a_store_and_a_map_without_an_operator() {
+    with_site(3, async |site| {
+        let id = site.create().await;
+        roll_out_new_kinds(site).await;
+        site.write(2).await;
+        assert_eq!(site.id(), id);
+        site.assert_keys(STORE, [1, 2]).await;
+        for kind in NEW_KINDS {
+            site.assert_keys(kind, [2]).await;
+        }
+        assert_eq!(site.guest().await.backups().take().await.unwrap().parts().len(), 5);
+    });
+}
+
+#[test]
+fn release_with_bootstrap_false_waits_for_a_request_for_each_new_kind() {
+    with_site(3, async |site| {
+        site.create().await;
+        site.configure(|settings| {
+            settings.kinds.extend(NEW_KINDS.map(String::from));
+            settings.bootstrap = Some(false);
+        });
+        site.restart().await;
+        assert_eq!(site.guest().await.init(&[]).await.unwrap().waiting.len(), 2);
+        for kind in NEW_KINDS {
+            site.assert_waiting(&format!("`{kind}` has not been created")).await;
+            assert_eq!(site.guest().await.init(&[kind]).await.unwrap().created, [kind]);
+        }
+        site.until_serving().await;
+        site.write(2).await;
+    });
+}
+
+/// Removes a kind from the program of the first `count` instances, and restarts them.
+async fn retire(site: &Site, kind: &str, count: usize) {
+    site.configure(|settings| settings.kinds.retain(|other| other != kind));
+    site.instances[..count].iter().for_each(|instance| instance.restart());
+    site.world.sleep(20 * SECOND).await;
+    let backups = site.guest().await;
+    assert!(backups.backups().take().await.is_err(), "the backup has succeeded without `{kind}`");
+    backups.backups().retire(kind).await.unwrap();
+}
+
+#[test]
+fn retirement_survives_the_return_of_an_old_disk() {
+    with_site(3, async |site| {
+        site.create().await;
+        site.instances[2].power_off();
+        retire(site, MAP, 2).await;
+        site.restart().await;
+        site.until_serving().await;
+        for replica in site.instances.iter().flat_map(|instance| instance.running().unwrap().replicas) {
+            assert_eq!(replica.record().state_of(MAP), Some(KindState::Retired));
+        }
+        assert_eq!(site.guest().await.backups().take().await.unwrap().parts().len(), 2);
+    });
+}
+
+#[test]
+fn retired_node_with_data_does_not_serve_until_it_is_requested() {
+    for kind in BASE_KINDS {
+        with_site(3, async |site| {
+            site.create().await;
+            assert!(site.guest().await.backups().retire(kind).await.is_err(), "`{kind}` is running");
+            retire(site, kind, 3).await;
+            // The node joins first, with a copy of the record that predates the retirement.
+            site.configure(|settings| settings.kinds.insert(0, kind.into()));
+            site.restart().await;
+            site.assert_waiting(&format!("`{kind}` has been retired")).await;
+
+            site.guest().await.init(&[kind]).await.unwrap();
+            site.until_serving().await;
+            site.assert_keys(kind, [1]).await;
+            assert_eq!(site.guest().await.backups().take().await.unwrap().parts().len(), 3);
+        });
+    }
+}
