@@ -1,8 +1,9 @@
 //! Kinds are added, lost and retired in a cluster that exists.
 
-use super::replica::{BASE_KINDS, MAP, STORE};
+use super::replica::{BASE_KINDS, MAP, Replica, STORE};
 use super::site::{Site, with_site};
 use devts::__private::founding::KindState;
+use devts::sim::Fault;
 use devts_fixtures::SECOND;
 
 const NEW_KINDS: [&str; 2] = ["raft-store#orders", "kv#carts"];
@@ -131,4 +132,39 @@ fn retired_node_with_data_does_not_serve_until_it_is_requested() {
             assert_eq!(site.guest().await.backups().take().await.unwrap().parts().len(), 3);
         });
     }
+}
+
+#[test]
+fn backup_does_not_omit_a_kind_that_a_cut_off_instance_has_added() {
+    with_site(3, async |site| {
+        site.create().await;
+        let [n1, n2, n3] = [0, 1, 2].map(|index| site.instances[index].machine.id());
+        site.world.apply(&Fault::partition([n1, n2], n3)).unwrap();
+        site.world.sleep(20 * SECOND).await;
+        let process = site.instances[2].running().unwrap().process;
+        let carts = Replica::join(&process, "kv#carts", None).await.unwrap();
+        let is_acknowledged = carts.write(1).await.is_ok();
+        if let (true, Ok(backup)) = (is_acknowledged, site.guest().await.backups().take().await) {
+            assert_eq!(backup.parts().len(), 4, "the backup has succeeded without the new kind");
+        }
+    });
+}
+
+#[test]
+fn instance_with_a_new_first_kind_recovers_from_wrong_seeds() {
+    with_site(3, async |site| {
+        let id = site.create().await;
+        let other = Site::new(&site.world, "p", 3);
+        other.create().await;
+        let instance = &site.instances[0];
+        instance.settings.with(|settings| settings.kinds.insert(0, "kv#carts".into()));
+        for source in [&other, site] {
+            let seeds = source.instances[1].settings.get().seeds;
+            instance.settings.with(|settings| settings.seeds = seeds);
+            instance.restart();
+            site.world.sleep(10 * SECOND).await;
+        }
+        site.until_serving().await;
+        assert_eq!(site.id(), id);
+    });
 }
