@@ -5,6 +5,7 @@ use super::site::{Site, with_site};
 use devts::__private::founding::KindState;
 use devts::sim::Fault;
 use devts_fixtures::SECOND;
+use futures_util::future::join;
 
 const NEW_KINDS: [&str; 2] = ["raft-store#orders", "kv#carts"];
 
@@ -166,5 +167,25 @@ fn instance_with_a_new_first_kind_recovers_from_wrong_seeds() {
         }
         site.until_serving().await;
         assert_eq!(site.id(), id);
+    });
+}
+
+#[test]
+fn backup_that_starts_before_the_nodes_with_the_record_have_joined_omits_no_kind() {
+    with_site(1, async |site| {
+        site.create().await;
+        site.configure(|settings| settings.kinds = vec!["notes#drafts".into()]);
+        site.restart().await;
+        let process = site.instances[0].running().unwrap().process;
+        let later_nodes = async {
+            site.world.sleep(SECOND).await;
+            for kind in BASE_KINDS {
+                Replica::join(&process, kind, None).await.unwrap();
+            }
+        };
+        let guest = site.guest().await;
+        if let (Ok(backup), ()) = join(guest.backups().take(), later_nodes).await {
+            assert_eq!(backup.parts().len(), 4, "the backup has succeeded without the old kinds");
+        }
     });
 }
