@@ -25,10 +25,10 @@ class Response(NamedTuple):
     text: str
 
 
-def request(method: str, url: str, body: str | None = None) -> Response:
+def request(method: str, url: str, body: str | None = None, timeout: float = 30) -> Response:
     for _ in range(MAX_REDIRECTS + 1):
         parts = urllib.parse.urlsplit(url)
-        connection = http.client.HTTPConnection(parts.netloc, timeout=30)
+        connection = http.client.HTTPConnection(parts.netloc, timeout=timeout)
         try:
             connection.request(method, parts.path, body)
             response = connection.getresponse()
@@ -98,6 +98,8 @@ class Cluster:
     def __init__(self, programs: pathlib.Path, directory: pathlib.Path, count: int) -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (OPEN_FILES, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
         self.programs = programs
+        # The variables of the `devts` command.
+        self.variables: dict[str, str] = {}
         addresses = [free_address() for _ in range(6)]
         shared = {"DEVTS_SEEDS": ",".join(addresses[:3]), "DEVTS_EXPECT": "3", "SHARD_COUNT": str(count)}
         self.instances = [
@@ -106,16 +108,17 @@ class Cluster:
         ]
         self.a, self.b = self.instances[:3], self.instances[3:]
 
-    def create(self, *shards_of_groups: str) -> None:
-        groups = list(zip([self.a, self.b], shards_of_groups))
-        for group, shards in groups:
+    def start(self, *shards_of_groups: str) -> None:
+        """Starts the groups on empty directories, and waits until each instance has joined with all its shards."""
+        for group, shards in zip([self.a, self.b], shards_of_groups):
             for instance in group:
                 instance.start(shards)
-        for group, _ in groups:
             for instance in group:
                 instance.wait_for("/ready", 503)
-            response = request("POST", f"{group[0].url}/create")
-            assert response.status == 200, response
+
+    def create(self, *shards_of_groups: str) -> None:
+        self.start(*shards_of_groups)
+        self.devts("init")
         self.wait_until_healthy()
 
     def running(self) -> list[Instance]:
@@ -124,7 +127,8 @@ class Cluster:
     def devts(self, command: str, *arguments: object, check: bool = True) -> subprocess.CompletedProcess[str]:
         """Runs a `devts` command with the address of the first running instance."""
         words = [self.programs / "devts", *command.split(), self.running()[0].address, *arguments]
-        result = subprocess.run(list(map(str, words)), capture_output=True, text=True, timeout=120)
+        variables = os.environ | self.variables
+        result = subprocess.run(list(map(str, words)), env=variables, capture_output=True, text=True, timeout=120)
         assert result.returncode == 0 or not check, f"devts {command}: {result.stdout}{result.stderr}"
         return result
 

@@ -3,73 +3,21 @@
 
 With `--built`, it uses the programs that are in `target/debug`.
 """
+import json
 import pathlib
-import random
 import shutil
 import sys
 import tempfile
-import threading
-import time
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 
 sys.dont_write_bytecode = True
-from cluster import TARGET, Cluster, Instance, Response, build, request
+from cluster import TARGET, Cluster, Instance, build, request
 from processes import wait_until
+from writer import Writer
 
 COUNT = 16
 ALL, KEPT, MOVED = "0-15", "0-7", "8-15"
 MOVED_NAMES = [f"{number}-of-{COUNT}" for number in range(8, 16)]
 ONE_SHARD = ["--via", "raft-store/redb#9-of-16"]
-
-
-class Writer:
-    """Writes a new key about every 50 ms, through any instance that is in service, and never retries."""
-
-    def __init__(self, cluster: Cluster) -> None:
-        self.cluster = cluster
-        self.sent = 0
-        self.acknowledged: list[str] = []
-
-    def call(self, method: str, key: str, value: str | None = None) -> Response:
-        instances = [instance for instance in self.cluster.instances if instance.is_in_service]
-        if not instances:
-            return Response(0, "no instance is in service")
-        return request(method, f"{random.choice(instances).url}/keys/{key}", value)
-
-    def during(self, procedure: Callable[[Cluster], None]) -> list[Response]:
-        """Returns the failures, after it has checked that no acknowledged write is lost."""
-        print(f"-- {procedure.__name__.replace('_', ' ')}", flush=True)
-        is_done = threading.Event()
-        before, started = self.sent, time.monotonic()
-        with ThreadPoolExecutor() as pool:
-            writing = pool.submit(self.write_until, is_done)
-            try:
-                procedure(self.cluster)
-            finally:
-                is_done.set()
-        failures = writing.result()
-        print(f"{len(failures)} of {self.sent - before} writes failed in {time.monotonic() - started:.0f} s", flush=True)
-        assert self.sent - before > len(failures)
-        self.check()
-        return failures
-
-    def write_until(self, is_done: threading.Event) -> list[Response]:
-        failures = []
-        while not is_done.wait(0.05):
-            self.sent += 1
-            key = f"key-{self.sent}"
-            response = self.call("PUT", key, f"value of {key}")
-            if response.status == 204:
-                self.acknowledged.append(key)
-            else:
-                failures.append(response)
-        return failures
-
-    def check(self) -> None:
-        for key in self.acknowledged:
-            response = self.call("GET", key)
-            assert response == (200, f"value of {key}"), f"{key}: {response}"
 
 
 def restart_each(cluster: Cluster, group: list[Instance], shards: str | None) -> None:
@@ -79,6 +27,11 @@ def restart_each(cluster: Cluster, group: list[Instance], shards: str | None) ->
         if shards:
             instance.start(shards)
         cluster.wait_until_healthy()
+
+
+def assert_init_creates_nothing(cluster: Cluster, exit_code: int) -> None:
+    result = cluster.devts("init", "--json", check=False)
+    assert result.returncode == exit_code and json.loads(result.stdout)["created"] == [], result
 
 
 def grow(cluster: Cluster) -> None:
@@ -116,7 +69,7 @@ def grow_in_the_wrong_order(cluster: Cluster) -> None:
         instance.start(MOVED)
     for instance in cluster.b:
         instance.wait_for("/ready", 503)
-    assert request("POST", f"{cluster.b[0].url}/create").status == 409
+    assert_init_creates_nothing(cluster, exit_code=7)
     shards = request("GET", f"{cluster.a[0].url}/shards")
     assert shards.status == 503 and shards.text.splitlines()[8:] == [f"{name} unavailable" for name in MOVED_NAMES]
     assert cluster.devts("store status", check=False).returncode == 8
@@ -130,11 +83,43 @@ def grow_in_the_wrong_order(cluster: Cluster) -> None:
     restart_each(cluster, cluster.a, KEPT)
 
 
+def check_backup_without_a_shard(cluster: Cluster, directory: pathlib.Path) -> None:
+    print("-- back up while no instance lists a shard", flush=True)
+    file = directory / "nightly.backup"
+    cluster.devts("backup", file)
+    earlier = file.read_bytes()
+
+    def assert_shard_is_missed() -> None:
+        backup = cluster.devts("backup", file, check=False)
+        assert backup.returncode != 0 and "#15-of-16" in backup.stderr, backup
+        assert file.read_bytes() == earlier
+        status = cluster.devts("store status", check=False)
+        assert status.returncode == 8 and "#15-of-16" in status.stdout, status
+
+    def restart_all(shards_of_b: str) -> None:
+        for instance in cluster.instances:
+            instance.kill()
+        for instance in cluster.instances:
+            instance.start(KEPT if instance in cluster.a else shards_of_b)
+        for instance in cluster.instances:
+            instance.wait_until_ready()
+
+    for instance in cluster.b:
+        instance.stop()
+        instance.start("8-14")
+        instance.wait_until_ready()
+    assert_shard_is_missed()
+    restart_all("8-14")
+    assert_shard_is_missed()
+    restart_all(MOVED)
+    cluster.wait_until_healthy()
+
+
 def check_backups(cluster: Cluster, writer: Writer, directory: pathlib.Path) -> None:
     print("-- back up and restore one shard, and all of them", flush=True)
     one, everything = directory / "one.backup", directory / "all.backup"
     cluster.devts("backup", one, *ONE_SHARD)
-    assert cluster.devts("backup", everything, "--strict").stderr.count("contains raft-store/") == COUNT
+    assert cluster.devts("backup", everything).stderr.count("contains raft-store/") == COUNT
     later = [f"later-{number}" for number in range(100)]
 
     def remaining_after_restore(*arguments: object) -> int:
@@ -156,12 +141,9 @@ def check_backups(cluster: Cluster, writer: Writer, directory: pathlib.Path) -> 
     for instance in cluster.instances:
         instance.kill()
         shutil.rmtree(instance.data)
-    for instance in cluster.instances:
-        instance.start("12-15" if instance in cluster.a else "0-11")
-    for instance in cluster.instances:
-        instance.wait_for("/ready", 503)
+    cluster.start("12-15", "0-11")
     assert remaining_after_restore(everything) == 0
-    assert request("POST", f"{cluster.b[0].url}/create").status == 409
+    assert_init_creates_nothing(cluster, exit_code=0)
 
 
 def check_changed_count(instance: Instance) -> None:
@@ -188,6 +170,7 @@ def main(arguments: list[str]) -> None:
             assert not failures, failures
         assert writer.during(grow_in_the_wrong_order)
         print(cluster.devts("store status").stdout, flush=True)
+        check_backup_without_a_shard(cluster, directory)
         check_backups(cluster, writer, directory)
         check_changed_count(cluster.a[0])
     shutil.rmtree(directory)

@@ -1,69 +1,40 @@
-//! `Catalog`: the names of the shards that have been created, on the disk of every instance.
-//!
-//! It is also the first node of each process, which must have the same kind on all instances.
+//! `Catalog`: the first node of each process, through which an instance sees the shards of the others.
 
-use devts::{Error, Event, Node, NodeHandle, Result};
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use devts::{Error, Member, Node, NodeHandle, Process, Result};
 
-#[derive(Clone, Serialize, Deserialize, Event)]
-#[event("shards.created")]
-struct Created(String);
-
-#[derive(Default)]
-pub(crate) struct Catalog(BTreeSet<String>);
+/// The first node must have the same kind on all instances, whatever their shards.
+pub(crate) struct Catalog;
 
 #[devts::node("catalog")]
-impl Node for Catalog {
-    #[on]
-    fn add(&mut self, Created(name): Created) {
-        self.0.insert(name);
-    }
+impl Node for Catalog {}
 
-    #[snapshot]
-    fn snapshot(&self) -> BTreeSet<String> {
-        self.0.clone()
-    }
-
-    #[restore]
-    fn restore(&mut self, names: BTreeSet<String>) {
-        self.0 = names;
-    }
-
-    #[merge]
-    fn merge(&mut self, names: BTreeSet<String>) {
-        self.0.extend(names);
-    }
+/// Joins the cluster, unless its instances have another number of shards.
+pub(crate) async fn join(process: &Process, count: usize) -> Result<NodeHandle<Catalog>> {
+    // This directory also gets the cluster record. Otherwise only the shards would have it, and instances that
+    // all list other shards than before would look like a cluster that `devts init` has yet to create.
+    let catalog = process.join(Catalog).info(&count).keep_id(process.path("id")?).await?;
+    check_count(&catalog, count)?;
+    Ok(catalog)
 }
 
-/// Records that a shard exists, unless that is known.
-pub(crate) async fn record(catalog: &NodeHandle<Catalog>, name: &str) -> Result {
-    let wanted = name.to_owned();
-    if !catalog.with(move |catalog, _| catalog.0.contains(&wanted)).await? {
-        catalog.emit(Created(name.into())).include_self().await?;
-    }
-    Ok(())
-}
-
-/// Before the first shard exists, only the counts that the instances publish can reveal a wrong one.
-pub(crate) fn check_count_of_peers(catalog: &NodeHandle<Catalog>, count: usize) -> Result {
-    for peer in catalog.view().iter().filter(|member| member.kind == Catalog::kind()) {
-        let other: usize = peer.info()?;
-        if other != count {
-            return Err(Error::msg(format!("SHARD_COUNT is {count} here, but {other} at {}", peer.address)));
+/// Requires a majority for `count`, so that one misconfigured instance cannot keep the others from starting.
+fn check_count(catalog: &NodeHandle<Catalog>, count: usize) -> Result {
+    let view = catalog.view();
+    let is_peer = |member: &&Member| member.kind == Catalog::kind() && member.address != catalog.address();
+    let mut agreeing = 1;
+    let mut differing = Vec::new();
+    for peer in view.iter().filter(is_peer) {
+        match peer.info::<usize>()? {
+            other if other == count => agreeing += 1,
+            other => differing.push((other, peer.address)),
         }
     }
-    Ok(())
-}
-
-/// Returns the shards that exist. Fails unless they are among the `expected` ones.
-pub(crate) async fn created(catalog: &NodeHandle<Catalog>, expected: &[String]) -> Result<BTreeSet<String>> {
-    let names = catalog.with(|catalog, _| catalog.0.clone()).await?;
-    match names.iter().find(|name| !expected.contains(name)) {
-        None => Ok(names),
-        Some(other) => Err(Error::msg(format!(
-            "SHARD_COUNT is {}, but this cluster has the shard {other}. The number of shards cannot change",
-            expected.len()
-        ))),
+    if agreeing > differing.len() {
+        return Ok(());
     }
+    let (other, address) = differing[0];
+    Err(Error::msg(format!(
+        "SHARD_COUNT is {count} here, but {other} at {address}. The number of shards cannot change, and must be \
+         the same on all instances"
+    )))
 }

@@ -38,7 +38,6 @@ async fn serve(process: &Process) -> Result {
     let probed = process.clone();
     let routes = Router::new()
         .route("/keys/{*key}", routing::get(get).put(put).delete(delete))
-        .route("/create", routing::post(create))
         .route("/shards", routing::get(list))
         .route("/ready", routing::get(async move || probed.can_serve().map_err(unavailable)))
         .with_state(Arc::new(shards));
@@ -81,7 +80,7 @@ async fn on_shard(route: Route<'_>, uri: &Uri, handle: impl AsyncFnOnce(&Shard) 
         // After a 307, a client repeats the method and the body.
         Route::Remote(url) => Redirect::temporary(&format!("{url}{}", uri.path())).into_response(),
         Route::Unavailable(name) => unavailable(format!(
-            "no instance serves the shard {name}. Start those that have it. Only a new cluster needs POST /create"
+            "no instance serves the shard {name}. Start those that have it. `devts store status` shows what it needs"
         )),
     }
 }
@@ -96,15 +95,6 @@ async fn write(shard: &Shard, key: String, value: Option<String>) -> Response {
     }
 }
 
-async fn create(State(shards): App) -> Response {
-    match shards.create().await {
-        Ok(0) => (StatusCode::CONFLICT, "the shards of this instance were created before\n").into_response(),
-        Ok(count) => format!("created {count} shards\n").into_response(),
-        Err(error) => unavailable(error),
-    }
-}
-
-/// Unlike `devts store status`, this also notices a shard that no instance lists.
 async fn list(State(shards): App) -> (StatusCode, String) {
     let mut status = StatusCode::OK;
     let mut lines = String::new();

@@ -3,15 +3,13 @@
 use crate::catalog::{self, Catalog};
 use crate::placement::Placement;
 use crate::shard::Shard;
-use devts::{Cluster, Error, Member, NodeHandle, Process, Result};
-use futures_util::future::try_join_all;
+use devts::{Cluster, Member, NodeHandle, Process, Result};
 use siphasher::sip::SipHasher13;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How often a replica checks whether it can serve.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-const CREATION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Where a key is served.
 pub enum Route<'a> {
@@ -36,31 +34,14 @@ impl Shards {
     pub async fn start(process: &Process, placement: &Placement, url: &str) -> Result<Shards> {
         let count = placement.count;
         let names = Vec::from_iter((0..count).map(|number| format!("{number}-of-{count}")));
-        let catalog = process.join(Catalog::default()).info(&count).data(process.path("catalog")?).await?;
-        catalog::created(&catalog, &names).await?;
+        let catalog = catalog::join(process, count).await?;
         let mut local = BTreeMap::new();
         for name in placement.local.iter().map(|number| &names[*number]) {
             let shard = Shard::join(process, name).await?;
-            catalog.spawn(publish(shard.clone(), name.clone(), url.into(), catalog.clone()));
+            catalog.spawn(publish(shard.clone(), url.into()));
             local.insert(name.clone(), shard);
         }
         Ok(Shards { names, local, catalog })
-    }
-
-    /// Creates those shards of this instance that have never existed, and returns their number.
-    pub async fn create(&self) -> Result<usize> {
-        catalog::check_count_of_peers(&self.catalog, self.names.len())?;
-        let created = catalog::created(&self.catalog, &self.names).await?;
-        let missing = self.local.iter().filter(|(name, _)| !created.contains(*name));
-        let creations = try_join_all(missing.map(async |(name, shard)| -> Result {
-            shard.store.allow_bootstrap().await?;
-            while self.serving(name).is_empty() {
-                self.catalog.sleep(CHECK_INTERVAL).await;
-            }
-            Ok(())
-        }));
-        let late = |_| Error::msg("not all instances of the group run: start them, and repeat the request");
-        Ok(self.catalog.with_timeout(CREATION_TIMEOUT, creations).await.map_err(late)??.len())
     }
 
     /// Returns the name of a key's shard.
@@ -108,15 +89,14 @@ fn hash(key: &str) -> u64 {
     SipHasher13::new().hash(key.as_bytes())
 }
 
-/// Publishes the URL of a replica for as long as it serves, and only once the catalog has its shard.
-async fn publish(shard: Shard, name: String, url: String, catalog: NodeHandle<Catalog>) {
+/// Publishes the URL of a replica for as long as it serves.
+async fn publish(shard: Shard, url: String) {
     let mut published = None;
     loop {
-        let serves = shard.serves().await && catalog::record(&catalog, &name).await.is_ok();
-        let info = serves.then_some(&url);
+        let info = shard.serves().await.then_some(&url);
         if info != published && shard.store.node().set_info(&info).is_ok() {
             published = info;
         }
-        catalog.sleep(CHECK_INTERVAL).await;
+        shard.store.node().sleep(CHECK_INTERVAL).await;
     }
 }

@@ -5,6 +5,7 @@ use devts::rt::Runtime;
 use devts::sim::{Fault, Machine, Shared, World};
 use devts_fixtures::SECOND;
 use devts_fixtures::disks::wipe;
+use devts_nodes::creation::{Init, Initialized};
 use devts_shards::placement::Placement;
 use devts_shards::shards::Shards;
 use devts_store::status;
@@ -15,6 +16,8 @@ use std::time::Duration;
 
 pub(crate) const HOSTS: usize = 6;
 pub(crate) const GROUPS: [Range<usize>; 2] = [0..3, 3..6];
+/// The node kinds of a cluster with two shards.
+pub(crate) const KINDS: [&str; 2] = ["raft-store/redb#0-of-2", "raft-store/redb#1-of-2"];
 /// How long the cluster may take to become healthy after the last fault.
 const RECOVERY: Duration = Duration::from_secs(90);
 
@@ -53,8 +56,7 @@ impl Fleet {
     pub(crate) async fn create(world: &World, count: usize) -> Arc<Fleet> {
         let fleet = Fleet::new(world, count);
         GROUPS[0].clone().for_each(|host| fleet.list(host, (0..count).collect()));
-        let shards = fleet.started(0).await;
-        fleet.until(async || shards.create().await.map_err(|error| error.to_string())).await;
+        assert_eq!(fleet.init(0, &[]).await.created.len(), count);
         fleet.until_healthy().await;
         fleet
     }
@@ -142,6 +144,14 @@ impl Fleet {
         self.until(async || started()).await
     }
 
+    /// Waits until all instances have started, and runs `devts init` on one, with `--kind` for each of `kinds`.
+    pub(crate) async fn init(&self, host: usize, kinds: &[&str]) -> Initialized {
+        for host in (0..HOSTS).filter(|host| !self.listed(*host).is_empty()) {
+            self.started(host).await;
+        }
+        self.instance(host).unwrap().init(kinds).await.unwrap()
+    }
+
     /// Waits as an operator does: for `/ready` of each instance, `/shards` and `devts store status`.
     pub(crate) async fn until_healthy(&self) {
         self.until(async || self.health().await).await;
@@ -209,6 +219,14 @@ impl Instance {
             running.has_exited.set(true);
         }));
         instance
+    }
+
+    /// Runs `devts init` on this instance, with `--kind` for each of `kinds`.
+    pub(crate) async fn init(&self, kinds: &[&str]) -> Result<Initialized, String> {
+        let shards = self.shards.get().ok_or("it has not started")?;
+        let kinds = kinds.iter().map(|kind| kind.to_string()).collect();
+        let init = Init { kinds, import_from: None, timeout: 20 * SECOND };
+        self.serve(async move { init.run(shards.node()).await }).await
     }
 
     async fn run(&self, placement: Placement) -> devts::Result {

@@ -1,27 +1,41 @@
 //! Wrong settings stop a shard or an instance. They never lead to an empty shard.
 
 use crate::clients::{Clients, KEYS};
-use crate::fleet::{Fleet, GROUPS, HOSTS, Numbers};
+use crate::fleet::{Fleet, GROUPS, HOSTS, KINDS, Numbers};
 use devts::sim::Fault;
 use devts_fixtures::SECOND;
 use devts_fixtures::disks::wipe;
 use devts_fixtures::with_world;
 
 #[test]
-fn first_start_serves_nothing_until_the_request() {
+fn first_start_serves_nothing_until_init() {
     with_world(1, async |world| {
         let fleet = Fleet::new(world, 2);
         (0..HOSTS).for_each(|host| fleet.list(host, [host / 3].into()));
         let clients = Clients::new(&fleet);
         world.sleep(30 * SECOND).await;
         assert!(clients.write(0, 0, 0, 1).await.unwrap_err().ends_with("is unavailable"));
-        for group in GROUPS {
-            assert_eq!(fleet.started(group.start).await.create().await.unwrap(), 1);
-            assert_eq!(fleet.started(group.start + 1).await.create().await.unwrap(), 0);
-        }
+        assert_eq!(fleet.init(0, &[]).await.created, KINDS);
+        assert!(fleet.init(4, &[]).await.created.is_empty());
+        fleet.until_healthy().await;
         for key in 0..KEYS {
             clients.write(0, 0, key, 1).await.unwrap();
         }
+    });
+}
+
+#[test]
+fn shard_of_a_late_group_waits_for_init_with_its_kind() {
+    with_world(8, async |world| {
+        let fleet = Fleet::new(world, 2);
+        GROUPS[0].clone().for_each(|host| fleet.list(host, [0].into()));
+        assert_eq!(fleet.init(0, &[]).await.created, KINDS[..1]);
+        GROUPS[1].clone().for_each(|host| fleet.list(host, [1].into()));
+        world.sleep(20 * SECOND).await;
+        let repeated = fleet.init(3, &[]).await;
+        assert!(repeated.waiting[KINDS[1]].contains("--kind"), "{repeated:?}");
+        assert_eq!(fleet.init(3, &KINDS[1..]).await.created, KINDS[1..]);
+        fleet.until_healthy().await;
     });
 }
 
@@ -39,7 +53,7 @@ fn restart_of_all_instances_with_a_new_placement_stops_the_moved_shard() {
         }
         world.sleep(20 * SECOND).await;
         let shards = fleet.started(3).await;
-        assert_eq!(shards.create().await.unwrap(), 0);
+        assert!(fleet.init(3, &[]).await.created.is_empty());
         world.sleep(20 * SECOND).await;
         for key in 0..KEYS {
             let expected = match shards.name_for(&key.to_string()) {
@@ -56,31 +70,50 @@ fn restart_of_all_instances_with_a_new_placement_stops_the_moved_shard() {
     });
 }
 
+/// No instance opens the directory of a shard that has the cluster record.
 #[test]
-fn shard_that_comes_into_being_after_its_request_has_failed_is_not_created_again() {
-    with_world(5, async |world| {
-        let fleet = Fleet::new(world, 1);
-        (0..2).for_each(|host| fleet.list(host, [0].into()));
-        assert!(fleet.started(0).await.create().await.is_err());
-        fleet.list(2, [0].into());
-        fleet.until_healthy().await;
-        assert_eq!(fleet.started(2).await.create().await.unwrap(), 0);
+fn init_creates_nothing_after_all_instances_have_swapped_their_shards() {
+    with_world(9, async |world| {
+        let fleet = Fleet::new(world, 2);
+        (0..HOSTS).for_each(|host| fleet.list(host, [host / 3].into()));
+        assert_eq!(fleet.init(0, &[]).await.created, KINDS);
+        for host in 0..HOSTS {
+            fleet.crash(host, Fault::kill, SECOND);
+            fleet.list(host, [1 - host / 3].into());
+        }
+        world.sleep(20 * SECOND).await;
+        assert!(fleet.init(0, &[]).await.waiting.keys().eq(KINDS));
+        world.sleep(20 * SECOND).await;
+        assert!(fleet.started(0).await.list().all(|(_, urls)| urls.is_empty()));
     });
 }
 
 #[test]
-fn lost_shard_starts_empty_only_after_every_catalog_is_removed() {
+fn shard_that_starts_after_init_has_timed_out_is_not_created_again() {
+    with_world(5, async |world| {
+        let fleet = Fleet::new(world, 1);
+        (0..2).for_each(|host| fleet.list(host, [0].into()));
+        assert_eq!(fleet.init(0, &[]).await.waiting.len(), 1);
+        fleet.list(2, [0].into());
+        fleet.until_healthy().await;
+        assert!(fleet.init(2, &[]).await.created.is_empty());
+    });
+}
+
+#[test]
+fn lost_shard_starts_empty_only_after_init_with_its_kind() {
     with_world(6, async |world| {
         let fleet = Fleet::create(world, 2).await;
-        for (directories, created) in [(&["1-of-2/raft", "1-of-2/redb"][..], 0), (&["catalog"], 1)] {
-            for host in GROUPS[0].clone() {
-                let machine = fleet.instance(host).unwrap().machine;
-                fleet.crash(host, Fault::kill, SECOND);
-                directories.iter().for_each(|name| wipe(&machine.start(), &format!("data/{name}")));
-            }
-            world.sleep(20 * SECOND).await;
-            assert_eq!(fleet.started(0).await.create().await.unwrap(), created);
+        for host in GROUPS[0].clone() {
+            let machine = fleet.instance(host).unwrap().machine;
+            fleet.crash(host, Fault::kill, SECOND);
+            wipe(&machine.start(), "data/1-of-2/raft");
+            wipe(&machine.start(), "data/1-of-2/redb");
         }
+        world.sleep(20 * SECOND).await;
+        let repeated = fleet.init(0, &[]).await;
+        assert!(repeated.created.is_empty() && repeated.waiting.keys().eq(&KINDS[1..]), "{repeated:?}");
+        assert_eq!(fleet.init(0, &KINDS[1..]).await.created, KINDS[1..]);
         fleet.until_healthy().await;
     });
 }
@@ -93,22 +126,44 @@ fn changed_count_is_an_error_on_an_old_disk_and_on_an_empty_one() {
             fleet.set_count(host, 3);
             fleet.list(host, Numbers::from([2]));
             world.sleep(10 * SECOND).await;
-            let expected =
-                "SHARD_COUNT is 3, but this cluster has the shard 0-of-2. The number of shards cannot change";
-            assert_eq!(fleet.errors.get()[0], expected);
+            let error = &fleet.errors.get()[0];
+            assert!(error.starts_with("SHARD_COUNT is 3 here, but 2 at "), "{error}");
         });
     }
 }
 
 #[test]
-fn groups_that_disagree_about_the_count_create_nothing() {
+fn count_that_changes_on_all_instances_creates_no_shard() {
+    with_world(10, async |world| {
+        let fleet = Fleet::create(world, 2).await;
+        for host in GROUPS[0].clone() {
+            fleet.crash(host, Fault::kill, SECOND);
+            fleet.set_count(host, 3);
+        }
+        world.sleep(20 * SECOND).await;
+        let repeated = fleet.init(0, &[]).await;
+        assert!(!repeated.is_new && repeated.created.is_empty(), "{repeated:?}");
+        world.sleep(20 * SECOND).await;
+        assert!(fleet.started(0).await.list().all(|(_, urls)| urls.is_empty()));
+    });
+}
+
+#[test]
+fn groups_that_disagree_about_the_count_never_both_get_shards() {
     with_world(7, async |world| {
         let fleet = Fleet::new(world, 2);
         GROUPS[1].clone().for_each(|host| fleet.set_count(host, 3));
         (0..HOSTS).for_each(|host| fleet.list(host, [host / 3].into()));
         world.sleep(10 * SECOND).await;
-        let error = fleet.started(0).await.create().await.unwrap_err().to_string();
-        assert!(error.starts_with("SHARD_COUNT is 2 here, but 3 at "), "{error}");
+        let error = &fleet.errors.get()[0];
+        assert!(error.starts_with("SHARD_COUNT is ") && error.contains(" here, but "), "{error}");
+        // The supervisor restarts the refused instances, and `init` fails if one exits while it is surveyed.
+        let has_started = |host: &usize| fleet.instance(*host).is_some_and(|it| it.shards.get().is_some());
+        let (started, refused): (Vec<usize>, Vec<usize>) = (0..HOSTS).partition(has_started);
+        refused.into_iter().for_each(|host| fleet.list(host, Numbers::new()));
+        world.sleep(10 * SECOND).await;
+        let done = fleet.init(started[0], &[]).await;
+        assert!(done.is_new && done.created.len() <= 1, "{done:?}");
     });
 }
 

@@ -16,8 +16,8 @@ enum Day {
     Calm,
     /// The operator follows the manual, while instances crash, pause and are cut off.
     Stormy,
-    /// Beside such faults, the operator gives any shards to any instance, waits for nothing, and asks
-    /// for the shards to be created again.
+    /// Beside such faults, the operator gives any shards to any instance, waits for nothing, and
+    /// repeats `devts init`.
     Careless,
 }
 
@@ -65,7 +65,7 @@ impl Operator {
             self.fleet.list(self.rng.below(HOSTS as u64) as usize, listed);
             self.endure_faults().await;
             self.fleet.world.sleep(up_to(4000, &mut self.rng)).await;
-            self.request_creation().await;
+            self.repeat_init().await;
         }
         let all = Numbers::from_iter(0..self.fleet.count);
         for host in (0..HOSTS).filter(|host| self.fleet.listed(*host) != all) {
@@ -74,12 +74,12 @@ impl Operator {
         self.fleet.until_healthy().await;
     }
 
-    /// The first group has always had the catalog, whereas the second may have founded a cluster of its own.
-    async fn request_creation(&mut self) {
+    /// The first group has always had the cluster record, whereas the second may never have met the first.
+    async fn repeat_init(&mut self) {
         let Some(instance) = self.fleet.instance(self.rng.below(3) as usize) else { return };
-        let Some(shards) = instance.shards.get() else { return };
-        let created = instance.serve(async move { shards.create().await }).await;
-        assert!(matches!(created, Ok(0) | Err(_)), "{created:?}");
+        if let Ok(done) = instance.init(&[]).await {
+            assert!(!done.is_new && done.created.is_empty(), "{done:?}");
+        }
     }
 
     /// Returns once up to three faults have come and gone.
