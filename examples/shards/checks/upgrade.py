@@ -26,6 +26,8 @@ SHARDS_OF_A, SHARDS_OF_B = "0-1", "2-3"
 AGREEMENT_SECONDS = 12
 # A write to a suspended instance gets no response.
 WRITE_TIMEOUT = 2
+# The start of a file `devts.cluster` of format 1 whose id is agreed. The number of the id follows.
+AGREED_RECORD = b"devts cluster\n\x01\x02"
 
 
 def create_with_old_binary(cluster: Cluster, old_binary: pathlib.Path, key: pathlib.Path) -> None:
@@ -34,7 +36,7 @@ def create_with_old_binary(cluster: Cluster, old_binary: pathlib.Path, key: path
     seeds = ",".join(instance.address for instance in cluster.instances)
     for instance in cluster.instances:
         instance.program = old_binary
-        instance.variables |= cluster.variables | {"DEVTS_SEEDS": seeds, "RUST_LOG": "info"}
+        instance.variables |= cluster.variables | {"DEVTS_SEEDS": seeds}
     cluster.start(SHARDS_OF_A, SHARDS_OF_B)
     for group in [cluster.a, cluster.b]:
         # This is how the example of 0.1.6 creates its shards. It responds with 409 if an earlier attempt has succeeded.
@@ -46,6 +48,7 @@ def upgrade(cluster: Cluster, instance: Instance, keeps_data: bool = True) -> No
     assert instance.stop() == 0, f"the stop has failed: see {instance.log}"
     if not keeps_data:
         shutil.rmtree(instance.data)
+        instance.data.mkdir()
     instance.program = PROGRAMS / "devts-shards"
     instance.start(SHARDS_OF_A if instance in cluster.a else SHARDS_OF_B)
     instance.wait_until_ready()
@@ -93,7 +96,7 @@ def upgrade_each_side_of_a_partition(cluster: Cluster) -> None:
             upgrade(cluster, instance)
             wait_until_only_group_serves(group)
         time.sleep(AGREEMENT_SECONDS)
-        assert not any(map(agreed_ids, group)), "one side of the partition has agreed on an id"
+        assert not any(map(agreed_id, group)), "one side of the partition has agreed on an id"
 
     upgrade(cluster, cluster.a[0])
     cluster.wait_until_healthy()
@@ -106,17 +109,19 @@ def upgrade_each_side_of_a_partition(cluster: Cluster) -> None:
     cluster.wait_until_healthy()
 
 
-def agreed_ids(instance: Instance) -> set[str]:
-    """An instance logs the id once it is no longer provisional."""
-    return set(re.findall(r"the cluster has the id (\w+)", instance.log.read_text()))
+def agreed_id(instance: Instance) -> str | None:
+    """Reads the instance's record, because `devts init` does not show whether an id is still provisional."""
+    record = (instance.data / "id/devts.cluster").read_bytes()
+    number = record.removeprefix(AGREED_RECORD)[:8]
+    return f"{int.from_bytes(number, 'little'):016x}" if record.startswith(AGREED_RECORD) else None
 
 
 def check_id(cluster: Cluster) -> None:
-    wait_until("all instances have an agreed id", lambda: all(map(agreed_ids, cluster.instances)))
+    wait_until("all instances have an agreed id", lambda: all(map(agreed_id, cluster.instances)))
     report = json.loads(cluster.devts("init", "--json").stdout)
     assert not report["is_new"] and not report["created"], report
-    ids = [agreed_ids(instance) for instance in cluster.instances]
-    assert all(logged == {report["id"]} for logged in ids), (ids, report)
+    ids = set(map(agreed_id, cluster.instances))
+    assert ids == {report["id"]}, (ids, report)
 
 
 def check_backup(cluster: Cluster, file: pathlib.Path) -> None:
