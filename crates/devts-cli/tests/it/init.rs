@@ -2,7 +2,7 @@
 
 use crate::cluster::{Member, devts, free_address, text};
 use devts::Process;
-use devts_nodes::store::{Store, StoreClient};
+use devts_nodes::store::{Store, StoreHandle};
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
@@ -54,7 +54,7 @@ impl Drop for Deployment {
     }
 }
 
-fn client(member: &Member<Store>) -> StoreClient {
+fn client(member: &Member<Store>) -> StoreHandle {
     member.node.clone().into()
 }
 
