@@ -836,7 +836,7 @@ TESTED = [
      "an observer sees a state before its events are queued",
      "-p devts-store --test it events_are_queued_before_a_local_read_or_an_observer_sees_their_command"),
     ("bootstrap-stays-allowed", f"{DEVTS}/node_core/founding.rs",
-     "self.founding.is_requested.store(false, Relaxed);", "",
+     "self.founding.end_request();", "",
      "one call of `allow_bootstrap` lets an empty store replace a lost one",
      "-p devts-store --test it permission_to_bootstrap_creates_only_one_store"),
     # ---- one sick instance

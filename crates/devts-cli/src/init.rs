@@ -7,6 +7,8 @@ use crate::output::{json, line, note, one_line};
 use devts::settings::ToSeeds;
 use devts_nodes::creation::{self, Initialized};
 use serde_json::json;
+use std::collections::BTreeSet;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -39,20 +41,31 @@ pub(crate) struct Init {
 
 impl Init {
     pub(crate) async fn run(self) -> Result<(), Failure> {
-        if self.import && self.access.address.to_seeds().len() > 1 {
-            return Err(Failure::usage(
-                "with `--import`, ADDR must be the address of the one instance to import from",
-            ));
-        }
         self.access.refuse_via("`init` concerns the whole cluster. To create one kind, pass `--kind`")?;
         self.access.await_port();
         self.access.run_on_cluster(async |guest| self.init(guest).await).await
     }
 
+    /// Returns the instance at ADDR. A name such as that of a headless service leads to several.
+    fn only_instance(&self, guest: &Guest) -> Result<SocketAddr, Failure> {
+        let seeds = self.access.address.to_seeds();
+        let resolved = seeds.iter().flat_map(|seed| seed.to_socket_addrs().into_iter().flatten());
+        let view = guest.view();
+        let instances = resolved.filter(|address| view.iter().any(|member| member.address == *address));
+        if seeds.len() > 1 || BTreeSet::from_iter(instances).len() > 1 {
+            return Err(Failure::usage(
+                "with `--import`, ADDR must lead only to the instance to import from",
+            ));
+        }
+        let instance = guest.hosts[0].address;
+        note(format!("choosing the files of the instance at {instance}"));
+        Ok(instance)
+    }
+
     async fn init(&self, guest: &Guest) -> Result<(), Failure> {
         let init = creation::Init {
             kinds: self.kinds.clone(),
-            import_from: self.import.then_some(guest.hosts[0].address),
+            import_from: self.import.then(|| self.only_instance(guest)).transpose()?,
             timeout: self.access.timeout(),
         };
         let mut running = pin!(init.run(guest));

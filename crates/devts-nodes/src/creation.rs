@@ -2,7 +2,7 @@
 
 use devts::__private::founding::{self, ClusterId, Holding, IdState, KindState, Surveyed};
 use devts::errors::RequestError;
-use devts::{Cluster, Error, Result};
+use devts::{Cluster, Error, Member, Result};
 use devts_store::Store;
 use devts_store::internal::ChooseImport;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,24 +48,47 @@ pub(crate) fn blank_kinds(nodes: &[Surveyed]) -> BTreeSet<String> {
     &kinds(Holding::Blank) - &kinds(Holding::Data)
 }
 
-/// Surveys all members. One that does not respond may have data, so that is an error.
-async fn survey_all(node: &Cluster) -> Result<Vec<Surveyed>> {
-    let (nodes, mut errors) = founding::survey(node, |_| true).await;
-    errors.retain(|(_, error)| {
-        !matches!(error, RequestError::PeerDown { .. } | RequestError::NotMember { .. })
-    });
-    match errors.pop() {
-        None if nodes.is_empty() => Err(Error::msg("the cluster has no members left")),
-        None => Ok(nodes),
-        Some((member, RequestError::NoHandler { .. })) => Err(Error::msg(format!(
-            "the instance at {} runs devts 0.1. An upgraded cluster needs no `init`. To create a kind in it, \
-             complete the upgrade first",
-            member.address
-        ))),
-        Some((member, error)) => Err(Error::msg(format!(
-            "the instance at {} may have data, and does not respond: {error}",
-            member.address
-        ))),
+/// Why a cluster that does not exist cannot be created now.
+pub(crate) const CREATION_REFUSED: &str = "another command has just created the cluster, or an instance that has \
+    the data of a cluster is joining. Check the instances, and retry";
+
+/// Describes a member that has not served a request about the record.
+pub(crate) fn describe_silence(member: &Member, error: &RequestError) -> String {
+    let address = member.address;
+    match error {
+        RequestError::NoHandler { .. } => format!(
+            "the instance at {address} runs devts 0.1, which has no cluster record. Complete the upgrade first, \
+             or use the command of that release. An upgraded cluster needs no `init`"
+        ),
+        error => format!("the instance at {address} may have data, and does not respond: {error}"),
+    }
+}
+
+/// Surveys the members for which `is_wanted` holds. Fails if one may have data that the result does not show,
+/// because it does not respond, or is still reading its directory after `timeout`.
+pub(crate) async fn survey_all(
+    node: &Cluster,
+    timeout: Duration,
+    is_wanted: impl Fn(&Member) -> bool,
+) -> std::result::Result<Vec<Surveyed>, String> {
+    let deadline = node.now().saturating_add(timeout);
+    loop {
+        let (nodes, errors) = founding::survey(node, &is_wanted).await;
+        let has_left =
+            |error: &_| matches!(error, RequestError::PeerDown { .. } | RequestError::NotMember { .. });
+        if let Some((member, error)) = errors.iter().find(|(_, error)| !has_left(error)) {
+            return Err(describe_silence(member, error));
+        }
+        let Some(loading) = nodes.iter().find(|node| node.holding == Holding::Unknown) else {
+            return Ok(nodes);
+        };
+        if node.now() >= deadline {
+            let Member { address, kind, .. } = &loading.member;
+            return Err(format!(
+                "the instance at {address} is still loading the data of `{kind}`: retry later"
+            ));
+        }
+        node.sleep(POLL).await;
     }
 }
 
@@ -77,20 +100,18 @@ impl Init {
     /// Fails if a member does not respond, if no node of a listed kind keeps data, or if the instance to
     /// import from has no such files.
     pub async fn run(&self, node: &Cluster) -> Result<Initialized> {
-        let nodes = survey_all(node).await?;
+        let nodes = survey_all(node, self.timeout, |_| true).await.map_err(Error::msg)?;
+        let member = nodes.first().ok_or_else(|| Error::msg("the cluster has no members left"))?.member.id;
         let mut requested = self.listed_kinds_without_data(node, &nodes)?;
         if let Some(instance) = self.import_from {
             requested.extend(self.choose_import(node, &nodes, instance).await?);
         }
         let first_kinds = &requested | &blank_kinds(&nodes);
-        let member = nodes[0].member.id;
         let is_new = founding::change(node, member, true, &as_requested(&first_kinds)).await?;
         if is_new {
             requested = first_kinds;
         } else if !founding::change(node, member, false, &as_requested(&requested)).await? {
-            return Err(Error::msg(
-                "an instance that has the data of a cluster is joining: check it, and retry",
-            ));
+            return Err(Error::msg(CREATION_REFUSED));
         }
         self.await_founding(node, is_new, requested).await
     }
@@ -111,7 +132,8 @@ impl Init {
         Ok(self.kinds.iter().filter(is_needed).cloned().collect())
     }
 
-    /// Returns the stores that have accepted the choice, except those whose data is merely missing.
+    /// Returns the stores that have accepted the choice, except those whose data is merely missing. An earlier
+    /// choice is revoked first.
     async fn choose_import(
         &self,
         node: &Cluster,
@@ -119,15 +141,17 @@ impl Init {
         instance: SocketAddr,
     ) -> Result<Vec<String>> {
         let blank = blank_kinds(nodes);
+        let is_listed = |kind: &String| self.kinds.is_empty() || self.kinds.contains(kind);
+        let is_waiting_store =
+            |kind: &String| is_listed(kind) && Store::is_kind(kind) && blank.contains(kind);
+        let stores = nodes.iter().map(|node| &node.member).filter(|member| is_waiting_store(&member.kind));
+        let (own, others): (Vec<_>, Vec<_>) = stores.partition(|member| member.address == instance);
+        for member in others.iter().filter(|other| own.iter().any(|own| own.kind == other.kind)) {
+            node.request(member.id, ChooseImport { is_chosen: false }).await?;
+        }
         let mut chosen = Vec::new();
-        for Surveyed { member, .. } in nodes {
-            let is_listed = self.kinds.is_empty() || self.kinds.contains(&member.kind);
-            let is_blank_store = Store::is_kind(&member.kind) && blank.contains(&member.kind);
-            if member.address == instance
-                && is_listed
-                && is_blank_store
-                && node.request(member.id, ChooseImport).await?
-            {
+        for member in own {
+            if node.request(member.id, ChooseImport { is_chosen: true }).await? {
                 chosen.push(member.kind.clone());
             }
         }
@@ -167,7 +191,9 @@ impl Init {
                 quiet_at = node.now() + QUIET_TIME;
             }
             let is_founded = |kind: &String| record.state_of(kind) == Some(KindState::Founded);
-            let is_done = requested.iter().all(is_founded) && nodes.iter().all(|node| node.is_saved);
+            let is_settled = |node: &Surveyed| node.is_saved && node.holding != Holding::Unknown;
+            let has_data = blank_kinds(&nodes).is_disjoint(&requested); // the survey is older than the record
+            let is_done = has_data && requested.iter().all(is_founded) && nodes.iter().all(is_settled);
             if node.now() >= deadline.max(quiet_at) || (is_done && node.now() >= quiet_at) {
                 return Ok(describe(node, &nodes, is_new, &requested));
             }
@@ -190,8 +216,9 @@ fn describe(node: &Cluster, nodes: &[Surveyed], is_new: bool, requested: &BTreeS
             false => "it may start, but has not yet. See the logs of its instances".into(),
         })
     };
-    let waiting =
-        BTreeMap::from_iter(blank_kinds(nodes).into_iter().map(|kind| (kind.clone(), reason(&kind))));
+    let unfounded = requested.iter().filter(|kind| record.state_of(kind) != Some(KindState::Founded));
+    let waiting = blank_kinds(nodes).into_iter().chain(unfounded.cloned());
+    let waiting = BTreeMap::from_iter(waiting.map(|kind| (kind.clone(), reason(&kind))));
     let with_data = record.kinds_with_data().filter(|kind| !waiting.contains_key(*kind)).map(String::from);
     let (created, existing) = with_data.partition(|kind| requested.contains(kind));
     let id = Some(record.id).filter(|id| id.state != IdState::Draft);

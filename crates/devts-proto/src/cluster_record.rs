@@ -48,7 +48,7 @@ impl ClusterId {
     }
 
     /// Returns the id that two nodes of the same cluster continue with.
-    pub(crate) fn merged(self, other: ClusterId) -> ClusterId {
+    pub fn merged(self, other: ClusterId) -> ClusterId {
         core::cmp::max_by_key(self, other, |id| (id.state, id.number != 0, Reverse(id.number)))
     }
 

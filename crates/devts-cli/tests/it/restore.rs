@@ -107,7 +107,6 @@ fn services_are_restored_on_three_new_instances() {
     assert!(text(&[&restore[..], &["--replace"]].concat()).contains("restored raft-store/queues"));
     new.iter().for_each(Instance::assert_filled);
     let notes = notes(&[&restore[..], &["--replace"]].concat());
-    assert!(notes.contains("its own cluster name or key"), "{notes}");
     assert!(notes.contains("keys that were created after the backup stay"), "{notes}");
 
     std::fs::write(file, "something else").unwrap();

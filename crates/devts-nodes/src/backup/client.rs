@@ -158,11 +158,6 @@ impl Backups {
         self.only.as_ref().is_none_or(|only| only == kind)
     }
 
-    /// Returns whether the caller has asked for a backup that may be missing data.
-    pub(super) fn accepts_part(&self, is_stale: bool) -> bool {
-        is_stale || self.only.is_some()
-    }
-
     /// Returns the kinds of the running stores that this client operates on.
     pub(super) fn store_kinds(&self) -> BTreeSet<String> {
         let view = self.cluster.view();

@@ -2,7 +2,7 @@
 
 use super::client::Backups;
 
-/// The parts of a restore that has passed its checks. The report is made on drop, so that it covers a
+/// The parts of a restore that has begun to change the cluster. The report is made on drop, so that it covers a
 /// cancelled restore as well as a failed one.
 pub(super) struct Outstanding<'a> {
     client: &'a Backups,

@@ -1,13 +1,32 @@
-//! The changes of the cluster record that concern backups: retiring a kind, and restoring into nodes that wait
+//! How backups use the cluster record: what a backup needs, retiring a kind, and restoring into nodes that wait
 //! for their data.
 
 use super::client::{Backups, POLL, is_map_or_store};
 use super::error::BackupError;
 use super::file::Backup;
-use crate::creation::blank_kinds;
+use crate::creation::{CREATION_REFUSED, blank_kinds, describe_silence, survey_all};
 use devts::__private::ErasedFuture;
 use devts::__private::founding::{self, Holding, KindState};
+use devts::NodeId;
 use devts_store::Store;
+use std::collections::BTreeSet;
+
+/// Why a backup omits a kind of the record. A restore looks for this text in the file, so it must not change.
+pub(super) const UNSELECTED_DATA: &str = "it has data, but another kind was selected";
+
+/// The change of the record that a restore needs.
+pub(super) struct Admission {
+    pub(super) creates: bool,
+    pub(super) kinds: Vec<(String, KindState)>,
+}
+
+pub(super) fn no_directory(kind: &str) -> BackupError {
+    let why = format!(
+        "the cluster has had data of `{kind}`, but no running node of that kind has a data directory: start one \
+         that has, or remove the kind with `devts retire`"
+    );
+    BackupError::Refused { why }
+}
 
 impl Backups {
     /// Removes a kind from the cluster, so that backups no longer fail without it. Call it after a release has
@@ -48,33 +67,82 @@ impl Backups {
         })
     }
 
-    /// Lets the waiting nodes of the `selected` kinds take a backup. On empty instances, this creates the
-    /// cluster, with all kinds that the backup names, so that none of them starts empty as a new kind.
-    pub(super) async fn admit_restore(
+    pub(super) fn has_recorded_data(&self, kind: &str) -> bool {
+        founding::record(&self.cluster).kinds_with_data().any(|recorded| recorded == kind)
+    }
+
+    /// Fails if a selected kind has only a part of a backup, and must not take that backup's place.
+    pub(super) fn refuse_incomplete_restore(&self) -> Result<(), BackupError> {
+        let record = founding::record(&self.cluster);
+        let is_restoring =
+            |kind: &&str| self.includes(kind) && record.state_of(kind) == Some(KindState::Restoring);
+        let Some(kind) = record.kinds_with_data().find(is_restoring) else { return Ok(()) };
+        let why =
+            format!("the restore of `{kind}` is incomplete. If it has failed, repeat it with `--replace`");
+        Err(BackupError::Refused { why })
+    }
+
+    /// Fails if the record has got a kind that the backup needs since it has `selected` its kinds. Members that
+    /// were starting may have had only a part of the record then.
+    pub(super) fn refuse_late_kinds(&self, selected: &BTreeSet<String>) -> Result<(), BackupError> {
+        let record = founding::record(&self.cluster);
+        let is_late = |kind: &&str| self.includes(kind) && !selected.contains(*kind);
+        let Some(kind) = record.kinds_with_data().find(is_late) else { return Ok(()) };
+        Err(BackupError::Refused { why: format!("`{kind}` has joined during the backup: repeat it") })
+    }
+
+    /// Returns a ready replica of a map. One without a data directory starts empty whenever it finds no peer, so
+    /// it cannot stand for the data that the cluster has recorded.
+    pub(super) async fn source_of_map(&self, kind: &str) -> Result<NodeId, BackupError> {
+        let preferred = self.ready_replica(kind).await?;
+        if !self.has_recorded_data(kind) {
+            return Ok(preferred);
+        }
+        let (nodes, _) = founding::survey(&self.cluster, |member| member.id == preferred).await;
+        if nodes.iter().all(|node| node.holding != Holding::Nothing) {
+            return Ok(preferred);
+        }
+        let (nodes, _) = founding::survey(&self.cluster, |member| member.kind == kind && member.ready).await;
+        let persistent = nodes.iter().find(|node| node.holding == Holding::Data);
+        persistent.map(|node| node.member.id).ok_or_else(|| no_directory(kind))
+    }
+
+    /// Returns the maps and the states among the `selected` kinds whose nodes wait for their data. Those nodes
+    /// cannot check a backup until they are admitted. A store needs no permission to start from a backup.
+    pub(super) async fn waiting_kinds(&self, selected: &[String]) -> Result<BTreeSet<String>, BackupError> {
+        if blank_kinds(&founding::survey(&self.cluster, |_| true).await.0).is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        self.await_nodes(selected).await?;
+        let mut blank = blank_kinds(&founding::survey(&self.cluster, |_| true).await.0);
+        blank.retain(|kind| selected.contains(kind) && !Store::is_kind(kind));
+        let nodes = survey_all(&self.cluster, self.timeout, |member| blank.contains(&member.kind)).await;
+        Ok(blank_kinds(&nodes.map_err(|why| BackupError::Refused { why })?))
+    }
+
+    /// Returns the change that lets the waiting nodes of the `selected` kinds take a backup. On empty instances,
+    /// it creates the cluster, with all kinds that the backup names, so that none of them starts empty as a new
+    /// kind.
+    pub(super) async fn plan_admission(
         &self,
         backup: &Backup,
         selected: &[String],
         skipped: &[String],
-    ) -> Result<(), BackupError> {
-        let (nodes, _) = founding::survey(&self.cluster, |_| true).await;
-        if blank_kinds(&nodes).is_empty() {
-            return Ok(());
-        }
-        self.await_nodes(selected).await?;
+    ) -> Result<Option<Admission>, BackupError> {
+        let waiting = self.waiting_kinds(selected).await?;
+        let mut kinds = Vec::from_iter(waiting.iter().map(|kind| (kind.clone(), KindState::Restoring)));
         let blank = blank_kinds(&founding::survey(&self.cluster, |_| true).await.0);
-        // A store needs no permission to start from a backup.
-        let restoring = selected.iter().filter(|kind| blank.contains(*kind) && !Store::is_kind(kind));
-        let mut kinds = Vec::from_iter(restoring.map(|kind| (kind.clone(), KindState::Restoring)));
-        let creates = !founding::record(&self.cluster).exists();
+        let creates = !blank.is_empty() && !founding::record(&self.cluster).exists();
         if creates {
-            let omitted = backup.archive.omitted.iter().map(|(kind, _)| kind);
-            let persistent = omitted.filter(|kind| blank.contains(*kind) || is_map_or_store(kind));
-            let named = selected.iter().chain(skipped).chain(persistent);
-            let others = named.filter(|kind| kinds.iter().all(|(restoring, _)| restoring != *kind));
-            let others = Vec::from_iter(others.map(|kind| (kind.clone(), KindState::Founded)));
-            kinds.extend(others);
+            let is_persistent = |(kind, reason): &&(String, String)| {
+                reason == UNSELECTED_DATA || blank.contains(kind) || is_map_or_store(kind)
+            };
+            let omitted = backup.archive.omitted.iter().filter(is_persistent).map(|(kind, _)| kind);
+            let others =
+                selected.iter().chain(skipped).chain(omitted).filter(|kind| !waiting.contains(*kind));
+            kinds.extend(others.map(|kind| (kind.clone(), KindState::Founded)));
         }
-        if kinds.is_empty() { Ok(()) } else { self.change_record(creates, &kinds).await }
+        Ok((!kinds.is_empty()).then_some(Admission { creates, kinds }))
     }
 
     /// Lets the nodes of a kind serve, if they were started for this restore or an interrupted one.
@@ -105,18 +173,19 @@ impl Backups {
     }
 
     /// Changes the record through any member, and waits until the running members have saved that.
-    async fn change_record(&self, creates: bool, kinds: &[(String, KindState)]) -> Result<(), BackupError> {
-        let kind = &kinds[0].0;
-        let (nodes, mut errors) = founding::survey(&self.cluster, |_| true).await;
+    pub(super) async fn change_record(
+        &self,
+        creates: bool,
+        kinds: &[(String, KindState)],
+    ) -> Result<(), BackupError> {
+        let (nodes, errors) = founding::survey(&self.cluster, |_| true).await;
         let Some(node) = nodes.first() else {
-            return Err(errors
-                .pop()
-                .map_or(BackupError::NoNodes, |(_, error)| BackupError::request(kind)(error)));
+            let why = errors.first().map(|(member, error)| describe_silence(member, error));
+            return Err(why.map_or(BackupError::NoNodes, |why| BackupError::Refused { why }));
         };
         let changed = founding::change(&self.cluster, node.member.id, creates, kinds).await;
-        if !changed.map_err(BackupError::request(kind))? {
-            let why = "an instance that has the data of a cluster is joining: check it, and retry".into();
-            return Err(BackupError::Refused { why });
+        if !changed.map_err(BackupError::request(&kinds[0].0))? {
+            return Err(BackupError::Refused { why: CREATION_REFUSED.into() });
         }
         let deadline = self.cluster.now().saturating_add(self.timeout);
         loop {

@@ -7,15 +7,14 @@ use super::client::Backups;
 use super::error::BackupError;
 use super::file::Backup;
 use super::outstanding::Outstanding;
+use super::record::Admission;
 use super::replace::Replacement;
 use super::restore_map::MapRestore;
 use super::restore_state::{Installation, StateRestore};
 use super::upload::{Source, Uploaded};
-use crate::streams::History;
 use devts::__private::ErasedFuture;
-use devts::Node;
-use devts_store::Store;
 use devts_store::internal::{Condition, Section};
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// What a restore has done. Its `Display` output has one line for each node kind.
@@ -112,9 +111,8 @@ impl Backups {
     ///
     /// On instances that wait for `devts init`, this creates the cluster, with a new id. Otherwise the stores
     /// may be waiting for their data, or be empty. Keys that a `Kv` already has, or has
-    /// deleted, are left as they are. TTLs keep their original deadlines. [Streams](crate::streams) are
-    /// replaced even if they have messages. A node of your own that has data merges the backup into its
-    /// state.
+    /// deleted, are left as they are. TTLs keep their original deadlines. A node of your own that has data
+    /// merges the backup into its state.
     ///
     /// # Errors
     ///
@@ -134,9 +132,10 @@ impl Backups {
     ///
     /// All parts are checked before the first one is changed. So the call changes nothing if nodes that the
     /// backup needs are not running or cannot read it, if a map would exceed its limits, or if a volume has
-    /// no space for the copies of the stores.
+    /// no space for the copies of the stores. Only a map or a node that waits for its data has to start before
+    /// it can check its part, and then does not serve until a restore has completed.
     ///
-    /// A call that fails or is dropped after these checks logs `the restore is incomplete` with the parts
+    /// A call that fails or is dropped after its first change logs `the restore is incomplete` with the parts
     /// that are left, and passes that line to [`on_progress`](Backups::on_progress). Fix the cause, and
     /// repeat the call.
     pub async fn replace(&self, backup: &Backup) -> Result<Restored, BackupError> {
@@ -153,18 +152,28 @@ impl Backups {
             let parts = self.read_parts(backup, overwrite).await?;
             let kinds = parts.kinds();
             let Parts { mut states, maps, stores, skipped } = parts;
-            self.admit_restore(backup, &kinds, &skipped).await?;
+            let waiting = self.waiting_kinds(&kinds).await?;
             // This comes first, because the trial of a store can cost a follower its state.
-            let mut installations = self.check_cluster(&mut states, &maps, &stores, overwrite).await?;
+            let mut installations =
+                self.check_cluster(&mut states, &maps, &stores, &waiting, overwrite).await?;
             let mut replacements = self.prepare_stores(&stores).await?;
             let uploads = uploads_of(&replacements);
-            if !uploads.is_empty() {
-                // The uploads and the trials can take hours, in which nodes stop or receive data.
-                let check = self.check_cluster(&mut states, &maps, &stores, overwrite);
+
+            let admission =
+                self.keep_uploads(&uploads, self.plan_admission(backup, &kinds, &skipped)).await?;
+            let begin = || Outstanding::new(self, kinds.clone(), overwrite);
+            let outstanding = admission.is_some().then(begin);
+            if let Some(Admission { creates, kinds }) = admission {
+                self.keep_uploads(&uploads, self.change_record(creates, &kinds)).await?;
+            }
+            // The uploads and the trials can take hours, in which nodes stop or receive data.
+            if !uploads.is_empty() || !waiting.is_empty() {
+                let none = BTreeSet::new();
+                let check = self.check_cluster(&mut states, &maps, &stores, &none, overwrite);
                 installations = self.keep_uploads(&uploads, check).await?;
             }
 
-            let mut outstanding = Outstanding::new(self, kinds.clone(), overwrite);
+            let mut outstanding = outstanding.unwrap_or_else(begin);
             let mut restored = Restored { kinds, skipped, ..Restored::default() };
             for (state, installation) in states.into_iter().zip(installations) {
                 restored.merged.extend(installation.is_merge().then(|| state.kind.clone()));
@@ -190,24 +199,18 @@ impl Backups {
 
     /// Selects the parts of a backup, and reads the states and the maps.
     async fn read_parts<'a>(&self, backup: &'a Backup, overwrite: bool) -> Result<Parts<'a>, BackupError> {
-        let streams_kind = <Store<History> as Node>::kind();
         let mut parts = Parts::default();
         for section in &backup.archive.sections {
             let kind = self.target_of(section)?;
             if !self.includes(&kind) {
                 parts.skipped.push(kind);
             } else if section.is_store() {
-                // Streams work as soon as the new instances run, and their first message must not block the
-                // restore.
-                let condition =
-                    if overwrite || kind == streams_kind { Condition::Always } else { Condition::NoData };
+                let condition = if overwrite { Condition::Always } else { Condition::NoData };
                 parts.stores.push(StoreRestore { kind, section, condition });
             } else {
                 parts.maps.push(self.read_map(kind, section.clone()).await?);
             }
         }
-        // Streams come before the other stores, whose data would let them create an empty one meanwhile.
-        parts.stores.sort_by_key(|store| store.kind != streams_kind);
         for section in &backup.archive.states {
             match self.target_of(section)? {
                 kind if self.includes(&kind) => {
@@ -223,19 +226,20 @@ impl Backups {
     }
 
     /// Fails unless the nodes of all parts are running, accept the states and the maps, and have no data that
-    /// the restore must not discard. Returns the installation of each state.
+    /// the restore must not discard. Returns the installation of each state. The `waiting` kinds are left out.
     async fn check_cluster(
         &self,
         states: &mut [StateRestore],
         maps: &[MapRestore],
         stores: &[StoreRestore<'_>],
+        waiting: &BTreeSet<String>,
         overwrite: bool,
     ) -> Result<Vec<Installation>, BackupError> {
         let mut installations = Vec::new();
-        for state in states {
+        for state in states.iter_mut().filter(|state| !waiting.contains(&state.kind)) {
             installations.push(self.plan_installation(state, overwrite).await?);
         }
-        for map in maps {
+        for map in maps.iter().filter(|map| !waiting.contains(&map.kind)) {
             self.try_map(map, overwrite).await?;
         }
         for StoreRestore { kind, condition, .. } in stores {

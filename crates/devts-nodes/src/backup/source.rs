@@ -6,8 +6,7 @@ use super::survey::{SurveyedNode, newest};
 use devts::NodeId;
 
 impl Backups {
-    /// A backup can hold only one store of a kind. The data of a second one fails it, unless the caller has
-    /// asked for a part.
+    /// A backup can hold only one store of a kind. The data of a second one fails it, unless it may be stale.
     pub(super) async fn choose_source(&self, kind: &str, is_stale: bool) -> Result<NodeId, BackupError> {
         let (node, nodes) = if is_stale {
             let nodes = self.survey(kind).await?;
@@ -17,7 +16,7 @@ impl Backups {
             (node, self.survey_responsive(kind, node).await)
         };
         match describe_other_store(kind, node, &nodes) {
-            Some(why) if !self.accepts_part(is_stale) => return Err(BackupError::Refused { why }),
+            Some(why) if !is_stale => return Err(BackupError::Refused { why }),
             Some(warning) => self.warn(&warning),
             None => {}
         }

@@ -4,6 +4,7 @@ use super::client::{Backups, is_map_or_store};
 use super::error::BackupError;
 use super::file::Backup;
 use super::progress::Progress;
+use super::record::UNSELECTED_DATA;
 use crate::hub::node::Hub;
 use crate::kv::backup::{Export, SavedEntry};
 use devts::__private::{ErasedFuture, founding};
@@ -34,8 +35,10 @@ impl Backups {
     /// # Errors
     ///
     /// Fails unless it can read every kind of which the cluster has had data, and that has not been
-    /// [retired](Backups::retire). That includes a kind of which no node runs, a store without a quorum, a
-    /// second store of one kind that has data, and a state with gaps. [`only`](Backups::only) then backs up the kinds one by one.
+    /// [retired](Backups::retire). That includes a kind of which no node runs, a store without a quorum, an
+    /// incomplete restore, and a state with gaps that a stopped replica may fill. It also fails if a second
+    /// store of one kind has data, and one of its nodes responds within 2 s. [`only`](Backups::only) then backs
+    /// up the other kinds one by one.
     pub async fn take(&self) -> Result<Backup, BackupError> {
         self.take_all(false, None).await
     }
@@ -94,7 +97,10 @@ impl Backups {
         file: Option<Box<dyn File>>,
     ) -> ErasedFuture<'_, Result<Backup, BackupError>> {
         ErasedFuture::new(async move {
+            let check_restores = || if is_stale { Ok(()) } else { self.refuse_incomplete_restore() };
+            check_restores()?;
             let Selection { included, others, mut omitted } = self.select_kinds();
+            let selected = BTreeSet::from_iter(included.iter().chain(&others).cloned());
             let mut states = Vec::new();
             for kind in others {
                 let taken = self.take_state(&kind, is_stale).await?;
@@ -117,6 +123,8 @@ impl Backups {
             for (kind, saved) in states {
                 writer = self.with_file(move || writer.add_state(kind, &saved).map(|()| writer)).await?;
             }
+            check_restores()?;
+            self.refuse_late_kinds(&selected)?;
             Ok(Backup::read(self.with_file(move || writer.finish(omitted)).await?))
         })
     }
@@ -130,7 +138,11 @@ impl Backups {
         let kinds = BTreeSet::from_iter(record.kinds_with_data().chain(running).map(String::from));
         let (included, unselected): (Vec<_>, Vec<_>) =
             kinds.into_iter().partition(|kind| self.includes(kind));
-        let omitted = unselected.into_iter().map(|kind| (kind, "another kind was selected".into())).collect();
+        let with_reason = |kind: String| match self.has_recorded_data(&kind) {
+            true => (kind, UNSELECTED_DATA.into()),
+            false => (kind, "another kind was selected".into()),
+        };
+        let omitted = unselected.into_iter().map(with_reason).collect();
         let (mut included, others): (Vec<_>, _) =
             included.into_iter().partition(|kind| is_map_or_store(kind));
         // A store that finds no section of its kind restores the first one, and 0.1.0 always does.
@@ -169,7 +181,7 @@ impl Backups {
     }
 
     async fn add_map(&self, mut writer: ArchiveWriter, kind: String) -> Result<ArchiveWriter, BackupError> {
-        let node = self.ready_replica(&kind).await?;
+        let node = self.source_of_map(&kind).await?;
         let entries = self.export(node).await.map_err(BackupError::request(&kind))?;
         let encode = move || postcard::to_allocvec(&entries).expect("all lengths are known");
         self.with_file(move || writer.add_map(kind, &encode()).map(|()| writer)).await

@@ -3,13 +3,16 @@
 use super::client::{Backups, LOG_TARGET};
 use super::error::BackupError;
 use super::progress::Progress;
+use super::record::no_directory;
 use super::replicas::{Replicas, node_of, unexpected};
 use bytes::Bytes;
-use devts::__private::founding;
+use devts::NodeId;
+use devts::remote::NodeState;
 use devts::toolkit::backup::{BackupRequest, BackupResponse, SavedState};
 use devts::toolkit::log_line;
 use log::Level;
 use std::cmp::Reverse;
+use std::net::SocketAddr;
 
 /// What a backup gets from one kind.
 pub(super) struct TakenState {
@@ -33,10 +36,13 @@ impl Backups {
         let after = if is_stale { Vec::new() } else { replicas.emitted() };
         let saved = self.download_state(kind, node_of(source), &BackupRequest::Save { after }).await?;
         let missing = self.describe_state(saved.clone()).await?.missing_events;
-        if missing > 0 && !self.accepts_part(is_stale) {
+        if missing > 0
+            && !is_stale
+            && let Some(address) = self.absent_replica(kind, node_of(source)).await?
+        {
             let why = format!(
-                "even the best replica of `{kind}` is missing {missing} events. Start the instances that may have \
-                 them, or pass `--stale` to save what that replica has"
+                "even the best running replica of `{kind}` is missing {missing} events. Start the instance at \
+                 {address}, which may have them, or pass `--stale` to save what that replica has"
             );
             return Err(BackupError::Refused { why });
         }
@@ -48,18 +54,21 @@ impl Backups {
         Ok(TakenState { saved: Some(saved), omission })
     }
 
+    /// Returns the address of a node of this kind that `source` remembers, and that is not running. Without such
+    /// a node, the cluster has lost the events of a gap, and a backup has all that is left.
+    async fn absent_replica(&self, kind: &str, source: NodeId) -> Result<Option<SocketAddr>, BackupError> {
+        let known = self.cluster.nodes_of(source).await.map_err(BackupError::request(kind))?;
+        let absent = known.iter().find(|node| node.kind == kind && node.state != NodeState::Member);
+        Ok(absent.map(|node| node.address))
+    }
+
     /// Fails if the cluster has recorded data of this kind. Other nodes have none, even if they do not respond.
     fn omit_state(&self, kind: &str, mut replicas: Replicas) -> Result<TakenState, BackupError> {
-        let has_data = founding::record(&self.cluster).kinds_with_data().any(|recorded| recorded == kind);
+        let has_data = self.has_recorded_data(kind);
         let down = replicas.reports.is_empty().then(|| BackupError::Down { kind: kind.into() });
         match replicas.errors.pop().or(down) {
             Some(error) if has_data || self.only.is_some() => Err(error),
-            None if has_data => Err(BackupError::Refused {
-                why: format!(
-                    "the cluster has had data of `{kind}`, but no running node of that kind has a data directory: \
-                     start one that has, or remove the kind with `devts retire`"
-                ),
-            }),
+            None if has_data => Err(no_directory(kind)),
             _ => Ok(TakenState { saved: None, omission: Some("these nodes keep no state on disk".into()) }),
         }
     }
@@ -73,7 +82,7 @@ impl Backups {
     async fn download_state(
         &self,
         kind: &str,
-        node: devts::NodeId,
+        node: NodeId,
         save: &BackupRequest,
     ) -> Result<Bytes, BackupError> {
         let mut progress = Progress::start(self, format!("downloading {kind}"));

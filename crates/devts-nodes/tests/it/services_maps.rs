@@ -248,7 +248,10 @@ fn backup_without_a_store_fails_for_a_map_that_has_stopped() -> Result {
         assert_eq!(backups.take().await.err(), Some(BackupError::Down { kind: "kv#likes".into() }));
         let backup = backups.only("kv#carts").take().await?;
         assert_eq!(backup.parts()[0].kind.as_deref(), Some("kv#carts"));
-        assert!(backup.to_string().ends_with("omits kv#likes: another kind was selected"), "{backup}");
+        assert!(
+            backup.to_string().ends_with("omits kv#likes: it has data, but another kind was selected"),
+            "{backup}"
+        );
         process.stop().await
     })
 }

@@ -5,7 +5,7 @@ use super::env::link::Phase;
 use crate::cluster_record::{ClusterId, ClusterRecord, IdState, Kind, KindState, MAX_KINDS};
 use crate::id::LinkId;
 use crate::time::Instant;
-use crate::wire::{CLUSTER_ID, Hello};
+use crate::wire::{CLUSTER_ID, Hello, cluster_hash};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -78,7 +78,7 @@ impl Engine {
         link.cluster = Some(peer);
         match (link.hello.take(), link.phase) {
             (Some(hello), _) => {
-                self.note_introduced_id(peer);
+                self.note_introduced_id(peer, &hello);
                 self.on_hello(id, *hello);
             }
             (None, Phase::Active(_)) => _ = self.adopt_record(id),
@@ -87,9 +87,9 @@ impl Engine {
         }
     }
 
-    fn note_introduced_id(&mut self, peer: ClusterId) {
+    fn note_introduced_id(&mut self, peer: ClusterId, hello: &Hello) {
         let env = &mut self.env;
-        if peer.state != IdState::Draft {
+        if peer.state != IdState::Draft && hello.cluster() == cluster_hash(&env.config.cluster) {
             env.cluster.id_seen_at = Some(env.now);
         }
         // A guest has no data, so it follows its seed addresses to a cluster that has replaced its own.
@@ -109,9 +109,9 @@ impl Engine {
                 self.join.refuse_other_id(&mut self.env, id);
                 return false;
             }
-            _ if link.is_guest => {} // it could carry an id from one cluster to the next
+            _ if link.is_guest => {} // a guest could bring the record of its previous cluster
             Some(peer) => self.env.merge_record(peer, kinds),
-            // The cluster of a member of 0.1.6 exists.
+            // A cluster with a member of 0.1.6 is older than `devts init`, and does not need it.
             None if self.env.cluster.needs_id => self.env.advance_record(IdState::Provisional, Vec::new()),
             None => {}
         }

@@ -54,7 +54,17 @@ impl Engine {
         }
     }
 
-    /// Such members cannot record their kinds themselves, and may be down when their data is looked for.
+    /// Returns whether a member of this node's kind may run 0.1.6, and so have data that it has not recorded.
+    /// That is settled once there is a link to the member, or once it has failed.
+    #[doc(hidden)]
+    pub fn may_have_unrecorded_peer(&self) -> bool {
+        let Env { members, cluster, .. } = &self.env;
+        let mut peers = members.others().filter(|claim| claim.ready && claim.kind == members.me().kind);
+        cluster.record.id.state == IdState::Provisional
+            && peers.any(|claim| self.env.link_to(claim.life.node).is_none())
+    }
+
+    /// Members of 0.1.6 cannot record their kinds themselves, and may be down when their data is looked for.
     fn record_kinds_of_0_1_6(&mut self) {
         let Env { links, members, cluster, .. } = &self.env;
         let old_links = links.values().filter(|link| link.cluster.is_none() && !link.is_guest);
@@ -69,7 +79,7 @@ impl Engine {
         let running = old_peers.iter().filter_map(|life| members.alive(life.node)).filter(|claim| {
             claim.ready && matches!(record.state_of(&claim.kind), None | Some(KindState::Requested))
         });
-        // The release of a departed node is unknown, but a later one would have recorded its kind.
+        // The release of a departed node is unknown. If its kind is not recorded, assume that it had data.
         let departed = members.known().filter(|known| known.state != State::Alive).map(|known| &known.claim);
         let unrecorded = departed.filter(|claim| record.state_of(&claim.kind).is_none());
         let founded = running.chain(unrecorded).filter(keeps_data);

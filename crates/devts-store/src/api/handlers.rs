@@ -13,7 +13,6 @@ use crate::remote::handlers::{self, ForgetLeaseRequest, ReadRequest, WatchReques
 use crate::remote::lead::LeadRequest;
 use crate::remote::machine::MachineRequest;
 use crate::server::context::Cx;
-use crate::server::life_cycle::founding::ChooseImport;
 use crate::server::life_cycle::restore::survey::SurveyRequest;
 use crate::server::life_cycle::shutdown::handover::StopAnnouncement;
 use crate::server::life_cycle::shutdown::standby::{Activity, ActivityRequest};
@@ -48,7 +47,7 @@ fn membership(table: &mut Table) {
     table.on(|server, report, cx| server.on_report(report, cx));
     table.on(|server, notice, cx| server.on_rolled_back(notice, cx));
     table.on(|server, request, cx| server.on_reinstate(request, cx));
-    table.on(|server, _: ChooseImport, cx| server.choose_import(cx));
+    table.on(Server::choose_import);
 }
 
 fn replication(table: &mut Table) {

@@ -4,7 +4,6 @@ use super::handle::StoreHandle;
 use super::node::Store;
 use crate::error::StoreError;
 use crate::machine::Machine;
-use devts::__private::founding;
 use devts::NodeHandle;
 use std::time::Duration;
 
@@ -89,6 +88,6 @@ impl<M: Machine> StoreHandle<M> {
     ///
     /// A cancelled call may or may not take effect.
     pub async fn allow_bootstrap(&self) -> Result<(), StoreError> {
-        Ok(self.node.with(|_, cx| founding::request(cx)).await?)
+        Ok(self.node.with(|store, cx| store.server().allow_bootstrap(cx)).await?)
     }
 }

@@ -118,8 +118,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Describes files that contain no command. An import is read whole, which `activity` reports. That is
-    /// skipped if the files already belong to a store, of which this node `has_been_member`.
+    /// Describes files that contain no command. They are read whole, which `activity` reports. That is skipped
+    /// for large files that already belong to a store, of which this node `has_been_member`.
     ///
     /// A failure before the first record leaves the node running if the files [may be new](may_be_new). Any
     /// other failure stops it, because the files may have data to import.
@@ -133,8 +133,9 @@ impl Engine {
         let mut files = InitialFiles { is_import, ..InitialFiles::default() };
         let outcome = self.add_start_of_image(&mut files);
         self.has_records |= files.size > 0;
+        let is_skipped = is_in_use && files.size >= InitialFiles::MEASURED;
         match outcome {
-            Ok(()) if is_import || (files.size > 0 && !is_in_use) => {
+            Ok(()) if is_import || (files.size > 0 && !is_skipped) => {
                 Ok(Ok(InitialFiles { digest: self.digest(activity)?, ..files }))
             }
             Ok(()) => Ok(Ok(files)),

@@ -61,9 +61,8 @@ use std::fmt;
 ///
 /// # Databases that are not imported
 ///
-/// A new store starts from the files of one node. Without `is_import`, the files with the largest snapshot
-/// win even if they are outdated, and their node logs a warning. Above 4 MiB, snapshots are compared by their
-/// `estimated_size`, and count as equal without one.
+/// A new store starts from the files of one node. [`is_import`](DiskMachine::is_import) describes how
+/// that node is chosen.
 ///
 /// **A database that was not imported is saved.** Before a node replaces files that no command has touched,
 /// it saves their snapshot as `replaced-import-*.backup` in the store's directory, and logs that. To use it

@@ -35,7 +35,7 @@ pub(crate) enum Claim {
 pub(crate) struct InitialFiles {
     /// The approximate size of their image.
     pub(crate) size: u64,
-    /// Covers all records.
+    /// Covers all records, unless the files are large and already belong to a store.
     pub(crate) digest: u64,
     /// Whether the machine has declared them as a database to import.
     pub(crate) is_import: bool,

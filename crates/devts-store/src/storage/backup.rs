@@ -82,7 +82,7 @@ pub(crate) fn select(archive: &Archive, kind: &str) -> Result<StoreData, String>
         ErrorKind::InvalidData => DAMAGED.into(),
         _ => format!("cannot be read: {error}"),
     })?;
-    let kinds = archive.sections.iter().filter_map(|section| section.kind.clone());
+    let kinds = archive.sections.iter().chain(&archive.states).filter_map(|section| section.kind.clone());
     Ok(StoreData { other_kinds: kinds.filter(|other| other != kind).collect(), ..data })
 }
 

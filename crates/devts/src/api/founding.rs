@@ -44,16 +44,16 @@ pub fn is_requested(node: &Cluster) -> bool {
 }
 
 /// Returns whether a founder may write its first data. If the cluster needs an id before that, this starts to
-/// create it.
-pub fn ensure_cluster(node: &Cluster) -> bool {
+/// create it. The `missing` kinds are recorded as having had data, so that they do not start empty.
+pub fn ensure_cluster(node: &Cluster, missing: &[String]) -> bool {
     let must_create = node.core.founding.must_create_cluster(&record(node));
     if must_create {
-        node.core.command(Command::CreateCluster);
+        node.core.command(Command::CreateCluster { missing: missing.to_vec() });
     }
     !must_create
 }
 
-/// Describes why this node must not found its kind, and the ways on.
+/// Describes why this node must not found its kind, and what to do.
 pub fn obstacle(node: &Cluster) -> Option<String> {
     node.core.why_not_founding()
 }

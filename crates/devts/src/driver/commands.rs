@@ -96,7 +96,7 @@ impl Driver {
             }
             Command::Restored(vector) => engine.restored(now, &vector),
             Command::ReviewRecord => self.record.needs_review = true,
-            Command::CreateCluster => self.create_cluster(now),
+            Command::CreateCluster { missing } => self.create_cluster(now, &missing),
             Command::RequestKind => self.request_kind(now),
             Command::Exchange => self.start_exchange(now),
             Command::AwaitEvents { target, done } => self.await_events(now, target, done),

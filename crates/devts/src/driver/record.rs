@@ -58,9 +58,10 @@ impl Driver {
         let founding = &self.core.founding;
         let record = self.engine.cluster_record();
         let state = match (founding.holding(), record.state_of(&self.core.kind)) {
+            _ if !self.joined => None, // a record would give the data that is to be taken over an id of its own
             (Holding::Data, None | Some(KindState::Requested)) => Some(KindState::Founded),
             (Holding::Blank, None | Some(KindState::Retired))
-                if self.joined && self.core.may_found() && !founding.must_create_cluster(record) =>
+                if self.may_request_kind() && !founding.must_create_cluster(record) =>
             {
                 Some(KindState::Requested)
             }
@@ -75,6 +76,10 @@ impl Driver {
         }
     }
 
+    fn may_request_kind(&self) -> bool {
+        self.core.may_found() && !self.engine.may_have_unrecorded_peer()
+    }
+
     fn publish_record(&mut self) {
         let record = self.engine.cluster_record();
         if *self.core.founding.file.latest() == *record {
@@ -86,15 +91,16 @@ impl Driver {
         }
         let id = record.id;
         let is_new = std::mem::replace(&mut self.record.logged_id, id) != id;
-        if is_new && id.state >= IdState::Agreed && self.core.addresses.shared_port.get().is_none() {
+        if is_new && id.state >= IdState::Agreed && self.core.founding.settings.is_first_node {
             self.core.log_line(Level::Info, LOG_TARGET, format_args!("the cluster has the id {id}"));
         }
     }
 
-    /// Creates the cluster, if this node is about to found the first kind.
-    pub(super) fn create_cluster(&mut self, now: Instant) {
+    /// Creates the cluster, if this node is about to found the first kind. The `missing` kinds have had data.
+    pub(super) fn create_cluster(&mut self, now: Instant, missing: &[String]) {
         if self.core.founding.must_create_cluster(self.engine.cluster_record()) {
-            self.engine.create_cluster(now, &[]);
+            let kinds = Vec::from_iter(missing.iter().map(|kind| (kind.as_str(), KindState::Founded)));
+            self.engine.create_cluster(now, &kinds);
         }
     }
 
@@ -102,11 +108,17 @@ impl Driver {
     /// has read it.
     pub(super) fn request_kind(&mut self, now: Instant) {
         self.publish_record();
-        if self.core.may_found() && self.core.kind_state() != Some(KindState::Restoring) {
-            self.create_cluster(now);
-            if !self.core.founding.must_create_cluster(self.engine.cluster_record()) {
-                self.engine.record_kinds(&[(&self.core.kind, KindState::Requested)]);
-            }
+        let state = self.core.kind_state();
+        if !self.may_request_kind() || state == Some(KindState::Restoring) {
+            return;
+        }
+        self.create_cluster(now, &[]);
+        if !self.core.founding.must_create_cluster(self.engine.cluster_record()) {
+            self.engine.record_kinds(&[(&self.core.kind, KindState::Requested)]);
+        }
+        // A peer that has data, but is not ready yet, reverts the request. The two must not keep doing that.
+        if state == Some(KindState::Founded) {
+            self.core.founding.end_request();
         }
     }
 
@@ -147,13 +159,15 @@ impl Driver {
         self.items.push_back(Item::ReviewWait);
         let wait =
             self.record.wait.get_or_insert(Wait { since: now, reported: None, callers_checked_at: now });
-        if now >= wait.callers_checked_at + core.config.join_timeout / 2 {
+        let interval = core.config.join_timeout / 2;
+        let is_receiving = core.awaited.moved().is_some_and(|moved| core.runtime.now() < moved + interval)
+            && core.awaited.get().is_some_and(|arriving| arriving.received > 0);
+        if now >= wait.callers_checked_at + interval && !is_receiving {
             wait.callers_checked_at = now;
             let woken = core.outbox().expire_callers_without_data();
             woken.wake();
         }
-        let is_due = core.founding.is_waiting() && now >= wait.since + DONOR_TIME;
-        let Some(reason) = core.why_not_founding().filter(|_| is_due) else { return };
+        let Some(reason) = core.why_waiting().filter(|_| now >= wait.since + DONOR_TIME) else { return };
         let is_known = |(known, at): &(String, Instant)| *known == reason && now < *at + REPORT_INTERVAL;
         if !wait.reported.as_ref().is_some_and(is_known) {
             core.log_line(Level::Warn, LOG_TARGET, format_args!("`{}` is waiting: {reason}", core.kind));

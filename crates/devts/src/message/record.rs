@@ -7,9 +7,11 @@ use serde::{Deserialize, Serialize};
 /// What a node has of its kind's data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Holding {
-    /// The node keeps no data on disk, or has yet to open its directory.
+    /// The node keeps no data on disk.
     #[default]
     Nothing,
+    /// The node is a store that has yet to read its directory.
+    Unknown,
     /// The node keeps data on disk, and has none so far.
     Blank,
     /// The node's directory has data.

@@ -22,10 +22,12 @@ pub(crate) struct FoundingSettings {
     pub(crate) is_local: bool,
     /// Whether the process belongs to the first cluster of a simulated world, which needs no `init` either.
     pub(crate) is_first_in_world: bool,
-    /// Whether a node of the process has `bootstrap(true)`.
+    /// Whether this node, or the first one of its process, has `bootstrap(true)`.
     pub(crate) creates_cluster: bool,
     /// Whether the node has `bootstrap(false)`.
     pub(crate) forbids_new_kind: bool,
+    /// Whether the node is the first of its process.
+    pub(crate) is_first_node: bool,
     /// The options with which the `devts` command gets access to the cluster, each after a space.
     pub(crate) access: String,
 }
@@ -37,7 +39,7 @@ enum Obstacle {
     /// The kind has had data.
     Recorded,
     Forbidden,
-    /// The node has started alone, and the other instances may have the kind.
+    /// The node reaches no majority of the instances. The others may have the kind, and would not learn of it.
     Alone,
     RecordIsFull,
 }
@@ -88,6 +90,10 @@ impl Founding {
         self.is_requested.store(self.holding() != Holding::Data, Relaxed);
     }
 
+    pub(crate) fn end_request(&self) {
+        self.is_requested.store(false, Relaxed);
+    }
+
     pub(crate) fn is_waiting(&self) -> bool {
         self.is_waiting.load(Relaxed)
     }
@@ -99,8 +105,9 @@ impl Founding {
     /// Returns whether the cluster has to get its id before this node writes any data.
     pub(crate) fn must_create_cluster(&self, record: &ClusterRecord) -> bool {
         let settings = &self.settings;
-        let is_first_start = settings.is_local || (settings.is_first_in_world && !settings.creates_cluster);
-        record.id.state == IdState::Draft && !is_first_start
+        // Simulated nodes that start apart merge as those of a laptop do, unless the test creates a cluster.
+        let needs_no_id = settings.is_local || (settings.is_first_in_world && !settings.creates_cluster);
+        record.id.state == IdState::Draft && !needs_no_id
     }
 }
 
@@ -110,7 +117,7 @@ impl Core {
             return;
         }
         if holding == Holding::Data {
-            self.founding.is_requested.store(false, Relaxed);
+            self.founding.end_request();
         }
         self.command(Command::ReviewRecord);
     }
@@ -137,11 +144,12 @@ impl Core {
             _ if !record.exists() && (!needs_no_init || settings.forbids_new_kind) => {
                 Some(Obstacle::NotCreated)
             }
-            _ => settings.forbids_new_kind.then_some(Obstacle::Forbidden),
+            _ if settings.forbids_new_kind => Some(Obstacle::Forbidden),
+            _ => is_alone().then_some(Obstacle::Alone),
         }
     }
 
-    /// Describes why this node must not found its kind, and the ways on.
+    /// Describes why this node must not found its kind, and what to do.
     pub(crate) fn why_not_founding(&self) -> Option<String> {
         let kind = &self.kind;
         Some(match self.obstacle()? {
@@ -161,8 +169,8 @@ impl Core {
                 self.init_kind_command()
             ),
             Obstacle::Alone => format!(
-                "this instance has started alone, and has no data of `{kind}`. Start the other instances, or \
-                 restart this one with its volume"
+                "this instance has no data of `{kind}`, and reaches no majority of the instances. Start the \
+                 others, or restart this one with its volume"
             ),
             Obstacle::RecordIsFull => format!(
                 "cannot add `{kind}`, because the cluster has had {MAX_KINDS} kinds with data, which is the limit"
@@ -180,19 +188,30 @@ impl Core {
         self.init_command(&format!(" --kind {}", quote(&self.kind)))
     }
 
+    /// Describes what keeps a node that has had to wait for its data from getting it.
+    pub(crate) fn why_waiting(&self) -> Option<String> {
+        if self.founding.is_waiting() {
+            return self.why_not_founding();
+        }
+        let refusals = self.awaited.refusals();
+        let is_stuck = self.founding.has_joined_early.load(Relaxed) && !refusals.is_empty();
+        is_stuck.then(|| format!("no member gives it a state: {}", refusals.join("; ")))
+    }
+
     /// Returns why the record, or the wait for data, keeps this node from serving.
     pub(crate) fn founding_objection(&self) -> Option<NotReadyReason> {
         let founding = &self.founding;
         let kind = &self.kind;
         let reason = match self.kind_state() {
             _ if founding.is_waiting() || founding.has_joined_early.load(Relaxed) => {
-                let why = self.why_not_founding().filter(|_| founding.is_waiting());
-                why.unwrap_or_else(|| "it is starting".into())
+                self.why_waiting().unwrap_or_else(|| "it is starting".into())
             }
             _ if founding.holding() == Holding::Nothing => return None,
-            Some(KindState::Restoring) => {
-                "it is being restored. If `devts restore` has failed, repeat it with `--replace`".into()
-            }
+            Some(KindState::Restoring) => format!(
+                "it is being restored. If `devts restore` has failed, repeat it with `--replace`. To give the \
+                 restore up and serve the present data, run `{}`",
+                self.init_kind_command()
+            ),
             // Backups no longer insist on this kind, so new data in it would be at risk.
             Some(KindState::Retired) if founding.holding() == Holding::Data => format!(
                 "`{kind}` has been retired. Remove it from the program, or to use its data again, run `{}`",

@@ -149,7 +149,10 @@ pub(crate) enum Command {
     /// The node's data has changed in a way that concerns the cluster record, or the record has been saved.
     ReviewRecord,
     /// Gives the cluster its id, because this node is about to found a store.
-    CreateCluster,
+    CreateCluster {
+        /// The other kinds of the backup from which it does so.
+        missing: Vec<String>,
+    },
     /// Records that the nodes of this kind may start empty, if this node may.
     RequestKind,
     /// Waits until dispatch has handled the events up to `target`. The result is `false` if they have stopped

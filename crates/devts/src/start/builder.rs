@@ -284,8 +284,8 @@ impl<N: Node> Builder<N> {
     /// Sets the name of the cluster, which may be up to 255 bytes long.
     ///
     /// A node refuses links from clusters with a different name or no name, as it does those with another id.
-    /// A name thus also keeps clusters apart that have no id, because they keep no data. The join fails if a seed address leads to another cluster and none
-    /// leads to this one.
+    /// A name also separates clusters without an id, which are those without data and those on loopback. The
+    /// join fails if a seed address leads to another cluster and none leads to this one.
     ///
     /// ```
     /// # use devts::{Node, Process, Result};

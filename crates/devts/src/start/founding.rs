@@ -1,7 +1,7 @@
 //! Reads a starting node's cluster record, and derives from its options whether it may start empty.
 
 use super::options::Options;
-use crate::data::{Journal, RecordFile, Recovered};
+use crate::data::{RecordFile, Recovered};
 use crate::message::record::Holding;
 use crate::node_core::founding::{Founding, FoundingSettings};
 use crate::node_core::join_error::JoinError;
@@ -10,41 +10,71 @@ use crate::sync::on_disk;
 use crate::text::address::is_loopback;
 use crate::text::shell::quote;
 use devts_proto::claim::GUEST;
-use devts_proto::cluster_record::KindState;
+use devts_proto::cluster_record::{ClusterRecord, KindState};
 use devts_proto::engine::Engine;
 use devts_rt::{Disk, Runtime};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Reads the record of a store, which has not opened its `directory` yet.
-pub(super) async fn read_record(
+/// A store has a `store_directory`, which it has not opened yet. Any other node may have `opened` its own.
+pub(super) async fn prepare(
     runtime: &Arc<dyn Runtime>,
-    directory: Arc<dyn Disk>,
-) -> Result<RecordFile, JoinError> {
+    options: &Options,
+    store_directory: Option<Arc<dyn Disk>>,
+    opened: Option<(&Recovered, RecordFile)>,
+) -> Result<Founding, JoinError> {
+    let (holding, file) = match (store_directory, opened) {
+        (Some(directory), _) => (Holding::Unknown, read_record(runtime, directory).await?),
+        (None, Some((_, file))) if options.data.is_none() => (Holding::Nothing, file),
+        (None, Some((stored, file))) => {
+            (if stored.has_data() { Holding::Data } else { Holding::Blank }, file)
+        }
+        (None, None) => (Holding::Nothing, RecordFile::default()),
+    };
+    if let Some(directory) = options.process_data.clone()
+        && holding != Holding::Data
+        && !file.latest().exists()
+    {
+        let for_reading = runtime.clone();
+        let found = on_disk(runtime.clone(), move || record_of_instance(&*for_reading, &directory)).await;
+        file.set_latest(found.unwrap_or_default());
+    }
+    let mut settings = options.founding.clone().unwrap_or_else(|| settings_of_process(&**runtime, options));
+    settings.is_first_node = options.founding.is_none();
+    if let Some(is_allowed) = options.bootstrap {
+        settings.creates_cluster = is_allowed;
+        settings.forbids_new_kind = !is_allowed;
+    }
+    Ok(Founding::new(settings, Arc::new(file), holding, options.bootstrap == Some(true)))
+}
+
+async fn read_record(runtime: &Arc<dyn Runtime>, directory: Arc<dyn Disk>) -> Result<RecordFile, JoinError> {
     let path = directory.directory_path().map(Path::to_path_buf).unwrap_or_default();
     let read = on_disk(runtime.clone(), move || RecordFile::read(&*directory)).await;
     read.map_err(|source| JoinError::Data { directory: path, source })
 }
 
-/// `data` is the node's open directory.
-pub(super) fn prepare(
-    runtime: &dyn Runtime,
-    options: &Options,
-    data: Option<&(Journal, Recovered)>,
-    file: RecordFile,
-) -> Founding {
-    let mut settings = options.founding.clone().unwrap_or_else(|| settings_of_process(runtime, options));
-    if let Some(is_allowed) = options.bootstrap {
-        settings.creates_cluster = is_allowed;
-        settings.forbids_new_kind = !is_allowed;
+/// Merges the records in the subdirectories of a process's data directory, unless they belong to different
+/// clusters. This blocks.
+///
+/// A first node without a record could otherwise create or join another cluster than that of the later nodes.
+/// Errors are left to the node that opens the subdirectory.
+fn record_of_instance(runtime: &dyn Runtime, directory: &Path) -> Option<ClusterRecord> {
+    let open = |path: &Path| runtime.has_directory(path).then(|| runtime.disk(path).ok()).flatten();
+    let mut merged = ClusterRecord::default();
+    for name in open(directory)?.list().ok()? {
+        let Some(Ok(file)) = open(&directory.join(name)).map(|disk| RecordFile::read(&*disk)) else {
+            continue;
+        };
+        let record = file.latest();
+        if merged.id.conflicts_with(record.id) {
+            return None;
+        }
+        merged.id = merged.id.merged(record.id);
+        merged.merge_kinds(record.entries());
     }
-    let holding = match data.filter(|_| options.data.is_some()) {
-        None => Holding::Nothing,
-        Some((_, stored)) if stored.has_data() => Holding::Data,
-        Some(_) => Holding::Blank,
-    };
-    Founding::new(settings, Arc::new(file), holding, options.bootstrap == Some(true))
+    Some(merged)
 }
 
 fn settings_of_process(runtime: &dyn Runtime, options: &Options) -> FoundingSettings {

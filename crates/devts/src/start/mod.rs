@@ -3,7 +3,7 @@
 //! 1. The [`builder`] collects the [`options`]. A later node of a process completes them with [`inherited`]
 //!    settings.
 //! 2. [`start`] validates them, chooses the node's [`identity`], opens its data directory ([`recovery`]) and
-//!    binds the listener. [`founding`] decides whether it may start empty.
+//!    binds the listener. [`founding`] reads its cluster record.
 //! 3. [`launch`] builds the components and spawns their tasks, which [`supervise`] watches.
 //! 4. [`joining`] waits until the node is a member and has its state, including the [`confirmed_events`].
 
@@ -64,11 +64,8 @@ pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Cor
     let transport = options.transport.take().unwrap_or_else(|| runtime.transport());
     let id_stored_in = options.data.clone().or(options.id_directory.clone()).filter(|_| options.id.is_none());
     let (data, record) = recovery::open_directory(&runtime, &options).await?.unzip();
-    let record = match node.directory.clone() {
-        Some(directory) => founding::read_record(&runtime, directory).await?,
-        None => record.unwrap_or_default(),
-    };
-    let founding = founding::prepare(&*runtime, &options, data.as_ref(), record);
+    let stored = data.as_ref().map(|(_, stored)| stored);
+    let founding = founding::prepare(&runtime, &options, node.directory.clone(), stored.zip(record)).await?;
     let until = runtime.now().saturating_add(options.config.join_timeout); // starts after recovery, which can be slow
     let resolver = Resolver { runtime: &*runtime, transport: &*transport, until };
     let endpoint =

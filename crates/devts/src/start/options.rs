@@ -46,6 +46,8 @@ pub(crate) struct Options {
     pub(crate) bootstrap: Option<bool>,
     /// What a later node inherits in this respect from the first node of its `Process`.
     pub(crate) founding: Option<FoundingSettings>,
+    /// The data directory of the process, if this is its first node.
+    pub(crate) process_data: Option<PathBuf>,
     pub(crate) start_alone: Option<bool>,
     pub(crate) vote: Option<bool>,
     pub(crate) zone: Option<String>,
@@ -95,6 +97,7 @@ impl Options {
             expect: None,
             bootstrap: None,
             founding: None,
+            process_data: None,
             skip: Vec::new(),
             has_variables: false,
             skipped_wait: None,

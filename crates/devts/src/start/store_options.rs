@@ -28,7 +28,7 @@ impl<N: Node> Builder<N> {
     /// # While a node waits
     ///
     /// The join returns, so that the program can start its other nodes and respond to probes. The node logs
-    /// the way on, and [`Process::can_serve`](crate::Process::can_serve) fails with it. Calls to a store fail
+    /// what to do, and [`Process::can_serve`](crate::Process::can_serve) fails with it. Calls to a store fail
     /// after their timeout. A node with `data` runs no handler or hook, not even `joined`. Its closures and
     /// emits wait, and fail with `NoData` after at most the join timeout.
     pub fn bootstrap(mut self, is_allowed: bool) -> Self {

@@ -29,10 +29,14 @@ const AWAITS_IMPORT: &str = "the databases to import differ, and one of their in
 const AWAITS_DATA: &str = "the instance that has a backup or a database to import is missing. Start it, or \
     restart all instances to found the store without its data";
 
-/// Makes the files of a blank disk the initial state of its store. The reply is whether it has such files.
+/// Makes the files of a blank disk the initial state of its store, or revokes that. The reply is whether they
+/// are chosen now.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.choose-import", reply = bool)]
-pub struct ChooseImport;
+pub struct ChooseImport {
+    /// `false` for all nodes but one.
+    pub is_chosen: bool,
+}
 
 /// What a blank disk has seen of the data that the blank nodes bring. A node that is missing later may have
 /// the right data, and be restarting or cut off.
@@ -188,7 +192,7 @@ impl Server {
         let Some(founders) = blank.census(nodes, cx).founders().filter(|_| may_found) else {
             return self.existing_store_reason(cx).or_else(|| Some(self.first_start_reason(&offers, cx)));
         };
-        if !founding::ensure_cluster(cx) {
+        if !founding::ensure_cluster(cx, blank.backup.as_ref().map_or(&[], |backup| &backup.other_kinds)) {
             return Some("the first start of a store waits for the cluster to get its id".into());
         }
         match blank.prepare_founding(&mut self.common, cx) {
@@ -236,18 +240,25 @@ impl Server {
         self.become_member(founders, DurableState::default(), None, cx);
     }
 
-    /// Returns whether this node has files that can be chosen.
-    pub(crate) fn choose_import(&mut self, cx: &mut Cx) -> bool {
-        if self.phase.member().is_some()
-            || self.common.host.initial_files().is_none_or(|files| files.size == 0)
-        {
-            return false;
-        }
-        let is_blank = matches!(&self.phase, Phase::Blank(blank) if blank.founding == Founding::Unprepared);
-        if is_blank && !std::mem::replace(&mut self.common.is_import_chosen, true) {
+    pub(crate) fn choose_import(&mut self, ChooseImport { is_chosen }: ChooseImport, cx: &mut Cx) -> bool {
+        let has_files = self.common.host.initial_files().is_some_and(|files| files.size > 0);
+        if has_files && self.is_unprepared() && self.common.is_import_chosen != is_chosen {
+            self.common.is_import_chosen = is_chosen;
             self.reopen_blank_disk(cx);
         }
-        self.common.is_import_chosen
+        self.common.is_import_chosen && self.phase.member().is_none()
+    }
+
+    pub(crate) fn allow_bootstrap(&mut self, cx: &mut Cx) {
+        let claim = self.common.claim(cx);
+        founding::request(cx);
+        if self.is_unprepared() && self.common.claim(cx) != claim {
+            self.reopen_blank_disk(cx);
+        }
+    }
+
+    fn is_unprepared(&self) -> bool {
+        matches!(&self.phase, Phase::Blank(blank) if blank.founding == Founding::Unprepared)
     }
 
     /// Lets the cluster record the store once it has had a leader. Until then its first start can still be

@@ -51,8 +51,6 @@ pub(in crate::server) enum Contents {
         backup: Box<Backup>,
         /// The index of the last entry in the backup.
         index: u64,
-        /// The other node kinds that the file names.
-        other_kinds: Vec<String>,
     },
     Replica {
         replica: Box<Replica>,
@@ -172,8 +170,8 @@ impl Opener {
         let loaded = self.decode(&mut data.map.machine)?;
         let index = data.index;
         let other_kinds = std::mem::take(&mut data.other_kinds);
-        let backup = Backup { image: data.image.take(), saved: data.restore(self.wall), loaded };
-        Ok(Contents::Backup { backup: Box::new(backup), index, other_kinds })
+        let backup = Backup { image: data.image.take(), saved: data.restore(self.wall), loaded, other_kinds };
+        Ok(Contents::Backup { backup: Box::new(backup), index })
     }
 
     /// Decodes the stored state machine. If that filled in defaults from this binary, persists the result so
@@ -217,9 +215,9 @@ impl Opened {
                 self.journal.warn_of_leftovers(path);
                 "none yet"
             }
-            Ok(Contents::Backup { backup, other_kinds, .. }) => {
+            Ok(Contents::Backup { backup, .. }) => {
                 backup::check_clock(&backup.saved, cx);
-                backup::warn_of_other_kinds(other_kinds, cx);
+                backup::warn_of_other_kinds(&backup.other_kinds, cx);
                 "a backup to restore"
             }
             Ok(Contents::Replica { .. }) => "a replica of a store",

@@ -81,6 +81,8 @@ pub(in crate::server) struct Backup {
     pub(in crate::server) loaded: DecodedMachine,
     /// The state of a disk machine, until its installation starts.
     pub(in crate::server) image: Option<Blob>,
+    /// The other node kinds that the file has data of.
+    pub(in crate::server) other_kinds: Vec<String>,
 }
 
 /// An error that ends the phase.

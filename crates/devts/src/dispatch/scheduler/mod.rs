@@ -139,6 +139,10 @@ impl TurnScheduler {
         self.held = reordered;
     }
 
+    pub(super) fn drop_held_peer_events(&mut self) {
+        self.held.retain(|item| !matches!(item, Item::Peer(_)));
+    }
+
     pub(super) fn holds_items(&self) -> bool {
         !self.held.is_empty()
     }

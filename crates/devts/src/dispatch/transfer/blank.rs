@@ -37,6 +37,7 @@ impl Dispatch {
     pub(super) fn wait_for_data(&mut self) {
         self.transfer.search = None;
         self.core.awaited.end();
+        self.scheduler.drop_held_peer_events(); // those that would follow them are dropped during the wait
         self.core.founding.set_waiting(true);
     }
 
