@@ -9,7 +9,8 @@
 //!
 //! The lease holder prints reports. If you stop it with ctrl-c, another process takes over immediately. If
 //! you kill it with `kill -9` or pause it with `kill -STOP`, another takes over after six seconds. To run on
-//! three hosts, generate a key with `devts keygen` and set `DEVTS_KEYS` to it on each host.
+//! three hosts, generate a key with `devts keygen` and set `DEVTS_KEYS` to it on each host. After their first
+//! start, create the cluster with `devts init ADDRESS`.
 //!
 //! Without arguments, the `DEVTS_*` variables of [`Process::from_env`] configure the process, as in a
 //! deployment. If none is set, it runs alone, with its data in `./devts-data`.

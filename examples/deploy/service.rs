@@ -19,13 +19,15 @@
 //! | `HTTP_PORT` | `8080` by default |
 //! | `STOP_DELAY` | how many seconds to keep accepting requests after SIGTERM; 0 by default |
 //!
-//! To run three instances on one host, and send a request once they are ready:
+//! To run three instances on one host, and send a request. Run `devts init` only at the first start, once all
+//! three log `the cluster has not been created`:
 //!
 //! ```sh
 //! devts keygen cluster.keys
 //! mkdir -p data-0 data-1 data-2
 //! export DEVTS_SEEDS=127.0.0.1:2233,127.0.0.1:2234,127.0.0.1:2235 DEVTS_EXPECT=3 DEVTS_CLUSTER=store DEVTS_KEY_FILE=cluster.keys
 //! for n in 0 1 2; do DEVTS_BIND=127.0.0.1:223$((3 + n)) DEVTS_DATA=data-$n HTTP_PORT=808$n cargo run --example service & done
+//! devts init 127.0.0.1:2233
 //! curl -X PUT --data tea http://localhost:8080/store/drink && curl http://localhost:8080/store/drink
 //! ```
 

@@ -15,21 +15,55 @@ fn of_kind_in(file: &str, kind: &str) -> Vec<Yaml> {
     manifests.into_iter().filter(|manifest| manifest["kind"].as_str() == Some(kind)).collect()
 }
 
-pub(crate) fn text(yaml: &Yaml) -> String {
+fn text(yaml: &Yaml) -> String {
     yaml.clone().into_string().unwrap_or_else(|| panic!("{yaml:?} is not a string"))
+}
+
+/// What one of the files says about its instances.
+pub(crate) struct Deployment {
+    pub(crate) environment: Vec<(String, String)>,
+    /// The command in the header that creates the cluster, from `devts init` on.
+    pub(crate) init: &'static str,
+    /// Whether that command runs in a container, and so has the environment of the service.
+    pub(crate) is_container: bool,
+}
+
+impl Deployment {
+    pub(crate) fn kubernetes() -> Deployment {
+        Deployment::new(KUBERNETES, environment_of(&of_kind_in(KUBERNETES, "StatefulSet")[0]))
+    }
+
+    pub(crate) fn ephemeral() -> Deployment {
+        Deployment::new(EPHEMERAL, environment_of(&of_kind_in(EPHEMERAL, "Deployment")[0]))
+    }
+
+    pub(crate) fn compose() -> Deployment {
+        let compose = &YamlLoader::load_from_str(COMPOSE).unwrap()[0];
+        let variables = compose["x-store"]["environment"].as_hash().unwrap().iter();
+        Deployment::new(COMPOSE, variables.map(|(name, value)| (text(name), text(value))).collect())
+    }
+
+    /// The header of the unit shows the environment file.
+    pub(crate) fn systemd() -> Deployment {
+        let of_unit = SYSTEMD.lines().filter_map(|line| line.strip_prefix("Environment="));
+        let variables = instructions(SYSTEMD).chain(of_unit).filter_map(|line| line.split_once('='));
+        Deployment::new(SYSTEMD, variables.map(|(name, value)| (name.into(), value.into())).collect())
+    }
+
+    fn new(file: &'static str, environment: Vec<(String, String)>) -> Deployment {
+        let find = |line: &'static str| Some(line.split_at(line.find("devts init ")?));
+        let (prefix, init) = instructions(file).find_map(find).expect("the header shows `devts init`");
+        Deployment { environment, init, is_container: prefix.contains(" exec ") }
+    }
+}
+
+/// Returns the indented lines in the header of a file.
+fn instructions(file: &str) -> impl Iterator<Item = &str> {
+    file.lines().filter_map(|line| line.strip_prefix("#   "))
 }
 
 /// Returns the environment of a pod, including the `HTTP_PORT` that Kubernetes adds if a service is named
 /// `http`.
-pub(crate) fn environment_of_pods() -> Vec<(String, String)> {
-    environment_of(&of_kind_in(KUBERNETES, "StatefulSet")[0])
-}
-
-/// Like [`environment_of_pods`], for the pods without volumes.
-pub(crate) fn environment_of_ephemeral_pods() -> Vec<(String, String)> {
-    environment_of(&of_kind_in(EPHEMERAL, "Deployment")[0])
-}
-
 fn environment_of(workload: &Yaml) -> Vec<(String, String)> {
     let container = &workload["spec"]["template"]["spec"]["containers"][0];
     let variables = container["env"].as_vec().unwrap().iter();
@@ -52,6 +86,16 @@ fn the_service_reads_every_setting() {
             let read = devts::Process::from_vars([(setting, OsStr::from_bytes(b"\xff"))]);
             assert_eq!(read.expect_err(setting).variable(), setting);
         }
+    }
+}
+
+/// A deployment that ran the command itself would also create an empty cluster when its volumes are missing.
+#[test]
+fn only_comments_mention_devts_init() {
+    for file in [KUBERNETES, EPHEMERAL, COMPOSE, SYSTEMD] {
+        let settings = file.lines().filter_map(|line| line.split('#').next());
+        let mut words = settings.flat_map(|line| line.split(|c: char| !c.is_ascii_alphabetic()));
+        assert!(!words.any(|word| word == "init"), "{file}");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests the `jobs` example with three processes: the job runs in exactly one of them and fails over.
 
 #[cfg(target_os = "linux")]
-use crate::{machines::Machines, partition::skipped};
+use crate::{machines::Machines, partition::skipped, process::NOT_CREATED, process::devts};
 
 use crate::process::{Process, Runtime, free_address};
 use devts_harness::{Directory, wait_for};
@@ -118,6 +118,8 @@ fn job_fails_over_when_owner_cannot_send() {
     let command = |index| machines.on(index).into_iter().chain(["env", &key]).map(str::to_owned).collect();
     let addresses = [1, 2, 3].map(|index| format!("10.78.0.{index}:2233"));
     let mut pods = Pods::start_at("jobs-machines", 3, addresses, [0, 1, 2].map(command));
+    pods.processes.iter().for_each(|process| drop(process.wait_log(NOT_CREATED)));
+    machines.run(0, &["env", &key, devts().to_str().unwrap(), "init", "10.78.0.1:2233"]).unwrap();
 
     let (muted, fence) = pods.owner(0);
     if let Err(error) = machines.mute(muted) {

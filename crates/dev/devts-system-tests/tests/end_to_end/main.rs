@@ -17,6 +17,8 @@ mod deploy;
 #[cfg(target_os = "linux")]
 mod exposition;
 mod failover;
+#[cfg(target_os = "linux")]
+mod first_start;
 mod flood;
 mod hostile;
 mod http;

@@ -1,18 +1,18 @@
 //! Runs the `service` example as PID 1 on three emulated hosts, with exactly the environment that the files
 //! in `examples/deploy` define. The tests need root and are skipped without it.
 
-use crate::deploy::{COMPOSE, environment_of_ephemeral_pods, environment_of_pods, text};
+use crate::deploy::{COMPOSE, Deployment};
 use crate::machines::Machines;
 use crate::page::Visitor;
 use crate::partition::skipped;
-use crate::process::{Process, Runtime, program};
+use crate::process::{NOT_CREATED, Process, Runtime, devts, program};
 use crate::systemd::next_notification;
 use devts::Cluster;
 use devts::process::{security_from_env, variable};
 use devts::security::Keyring;
 use devts_examples::say;
 use devts_harness::http::Request;
-use devts_harness::{Directory, wait_until};
+use devts_harness::{Directory, run, wait_for, wait_until};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
@@ -23,26 +23,28 @@ use yaml_rust2::YamlLoader;
 /// The environment variable that makes this binary join as a guest. It holds the listen address.
 const GUEST: &str = "DEVTS_TEST_GUEST";
 
+const HOSTS: [&str; 3] = ["a", "b", "c"];
+
 /// Three hosts, `store-0` to `store-2`, that stand in for pods or containers. The name `store` resolves to
-/// all of them.
-struct Pods {
+/// all of them. The systemd unit knows them as `a`, `b` and `c`.
+pub(crate) struct Pods {
     machines: Machines,
     directory: Directory,
-    environment: Vec<(String, String)>,
+    deployment: Deployment,
     /// The socket that receives the systemd notifications of pod 0.
     systemd: UnixDatagram,
 }
 
 impl Pods {
-    fn new(test: &str, network: &str, environment: Vec<(String, String)>) -> Result<Pods, String> {
-        let names = [0, 1, 2].map(|pod| format!("store-{pod} store-{pod}.store store"));
+    pub(crate) fn new(test: &str, network: &str, deployment: Deployment) -> Result<Pods, String> {
+        let names = [0, 1, 2].map(|pod| format!("store-{pod} store-{pod}.store store {}", HOSTS[pod]));
         let machines = Machines::within(test, network, &names.each_ref().map(String::as_str))?;
         let directory = Directory::new(test);
         // Use CRLF line endings, as an editor on Windows would.
         let key = format!("# store\r\n{}\r\n", Keyring::generate().unwrap());
         std::fs::write(directory.path().join("cluster.keys"), key).unwrap();
         let systemd = UnixDatagram::bind(directory.path().join("notify")).unwrap();
-        Ok(Pods { machines, directory, environment, systemd })
+        Ok(Pods { machines, directory, deployment, systemd })
     }
 
     /// Returns the path of a file or directory that belongs to one pod.
@@ -50,14 +52,25 @@ impl Pods {
         self.directory.path().join(format!("{pod}-{name}"))
     }
 
-    /// Returns a command that runs its arguments in a pod, with the pod's environment.
-    fn command(&self, pod: usize) -> Command {
+    pub(crate) fn key_file(&self) -> PathBuf {
+        self.directory.path().join("cluster.keys")
+    }
+
+    /// Returns a command that runs its arguments on the host of a pod, without the pod's environment.
+    pub(crate) fn bare_command(&self, pod: usize) -> Command {
         let [ip, prefix @ ..] = self.machines.on(pod);
         let mut command = Command::new(ip);
         command.args(prefix).env("HOSTNAME", format!("store-{pod}"));
-        for (name, value) in &self.environment {
+        command
+    }
+
+    /// Returns a command that runs its arguments in a pod, with the pod's environment.
+    pub(crate) fn command(&self, pod: usize) -> Command {
+        let mut command = self.bare_command(pod);
+        for (name, value) in &self.deployment.environment {
             let value = match name.as_str() {
-                "DEVTS_KEY_FILE" => self.directory.path().join("cluster.keys"),
+                "DEVTS_ADVERTISE" if value == "a:2233" => format!("{}:2233", HOSTS[pod]).into(),
+                "DEVTS_KEY_FILE" => self.key_file(),
                 "DEVTS_CA_FILE" | "DEVTS_CERT_FILE" | "DEVTS_CERT_KEY_FILE" => self.file(pod, value),
                 "DEVTS_DATA" => self.file(pod, "volume"),
                 _ => value.into(),
@@ -68,7 +81,7 @@ impl Pods {
     }
 
     /// Starts the service as PID 1 of a pod.
-    fn start(&self, pod: usize) -> Process {
+    pub(crate) fn start(&self, pod: usize) -> Process {
         std::fs::create_dir_all(self.file(pod, "volume")).unwrap(); // as the platform mounts a volume
         let mut command = self.command(pod);
         command.args(["unshare", "--pid", "--fork", "--kill-child"]).arg(program("service"));
@@ -79,7 +92,7 @@ impl Pods {
 
     /// Sends an HTTP request from inside the pod. Fails if the connection fails. A shell opens the
     /// connection, because the test runs in another network namespace.
-    fn request(&self, pod: usize, method: &str, path: &str, body: &str) -> Result<String, String> {
+    pub(crate) fn request(&self, pod: usize, method: &str, path: &str, body: &str) -> Result<String, String> {
         let request =
             Request::new(format!("{method} {path}")).headers(&[("host", "store"), ("connection", "close")]);
         let request = String::from_utf8(request.body(body).encode()).unwrap();
@@ -88,16 +101,45 @@ impl Pods {
     }
 
     /// Polls `path` until the pod responds with `body`.
-    fn wait_for_response(&self, pod: usize, path: &str, body: &str) {
+    pub(crate) fn wait_for_response(&self, pod: usize, path: &str, body: &str) {
         let request = || self.request(pod, "GET", path, "");
         let is_expected = |response: String| response.starts_with("HTTP/1.1 200") && response.ends_with(body);
         wait_until(&format!("{body:?} at {path} of pod {pod}"), || request().is_ok_and(is_expected))
             .unwrap_or_else(|error| panic!("{error}: {:?}", request()));
     }
 
-    /// Starts all pods, and waits until they share a value.
-    fn form(&self) -> Vec<Process> {
-        let running = [0, 1, 2].map(|pod| self.start(pod)).into();
+    /// Polls `/ready` until the response contains `text`, and returns that response. The pod must not be
+    /// ready meanwhile.
+    pub(crate) fn wait_for_probe(&self, pod: usize, text: &str) -> String {
+        let probe = || {
+            let response = self.request(pod, "GET", "/ready", "").ok()?;
+            assert!(response.starts_with("HTTP/1.1 503"), "{response}");
+            response.contains(text).then_some(response)
+        };
+        wait_for(&format!("{text:?} in the probe of pod {pod}"), probe).unwrap()
+    }
+
+    /// Runs the `devts init` command that the deployment file shows, and returns its output.
+    pub(crate) fn init(&self) -> String {
+        let Deployment { init, is_container, .. } = self.deployment;
+        let command = if is_container { self.command(0) } else { self.bare_command(0) };
+        let (is_success, output) =
+            shell(command, &init.replace("/etc/store", self.directory.path().to_str().unwrap()));
+        assert!(is_success, "{init}: {output}");
+        output
+    }
+
+    /// Empties the volumes of all pods, which must not be running.
+    pub(crate) fn lose_volumes(&self) {
+        (0..3).for_each(|pod| std::fs::remove_dir_all(self.file(pod, "volume")).unwrap());
+    }
+
+    /// Starts all pods, creates the cluster, and waits until they share a value.
+    pub(crate) fn form(&self) -> Vec<Process> {
+        let running = Vec::from([0, 1, 2].map(|pod| self.start(pod)));
+        running.iter().for_each(|pod| drop(pod.wait_log(NOT_CREATED)));
+        let output = self.init();
+        assert!(output.contains("created the cluster"), "{output}");
         (0..3).for_each(|pod| self.wait_for_response(pod, "/ready/store", "ready\n"));
         let response = self.request(0, "PUT", "/store/drink", "tea").unwrap();
         assert!(response.starts_with("HTTP/1.1 200"), "{response}");
@@ -147,6 +189,14 @@ impl Pods {
     }
 }
 
+/// Passes a command line to a shell that can find `devts`. Returns whether it has succeeded, and its stdout
+/// followed by its stderr.
+pub(crate) fn shell(mut prefix: Command, line: &str) -> (bool, String) {
+    let path = format!("{}:{}", devts().parent().unwrap().display(), std::env::var("PATH").unwrap());
+    let output = run(prefix.args(["sh", "-c", line]).env("PATH", path)).unwrap();
+    (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
 /// Sends SIGTERM to process 1 of each pod, as the container runtime does, and waits until all have exited.
 /// The pods are signalled together so that their `STOP_DELAY`s overlap.
 fn stop(pods: &mut [Process]) {
@@ -161,7 +211,7 @@ fn stop(pods: &mut [Process]) {
 #[test]
 #[ignore = "needs network namespaces"]
 fn a_lone_pod_keeps_waiting_for_its_peers() {
-    let pods = match Pods::new("lone-pod", "10.78.0.", environment_of_pods()) {
+    let pods = match Pods::new("lone-pod", "10.78.0.", Deployment::kubernetes()) {
         Ok(pods) => pods,
         Err(error) => return skipped("the service in a single pod", &error),
     };
@@ -178,7 +228,7 @@ fn a_lone_pod_keeps_waiting_for_its_peers() {
 #[test]
 #[ignore = "needs network namespaces"]
 fn kubernetes_pods_form_a_cluster() {
-    let pods = match Pods::new("pods", "10.78.0.", environment_of_pods()) {
+    let pods = match Pods::new("pods", "10.78.0.", Deployment::kubernetes()) {
         Ok(pods) => pods,
         Err(error) => return skipped("the service in three pods", &error),
     };
@@ -214,14 +264,12 @@ fn kubernetes_pods_form_a_cluster() {
 #[test]
 #[ignore = "needs network namespaces"]
 fn ephemeral_pods_are_replaced_without_losing_data() {
-    let mut pods = match Pods::new("ephemeral-pods", "10.78.0.", environment_of_ephemeral_pods()) {
+    let mut pods = match Pods::new("ephemeral-pods", "10.78.0.", Deployment::ephemeral()) {
         Ok(pods) => pods,
         Err(error) => return skipped("the service in pods without volumes", &error),
     };
     let mut running = pods.form();
-    pods.environment.extend(
-        [("DEVTS_BOOTSTRAP", "never"), ("STOP_DELAY", "0")].map(|(name, value)| (name.into(), value.into())),
-    );
+    pods.deployment.environment.push(("STOP_DELAY".into(), "0".into()));
     for pod in 0..3 {
         stop(&mut running[pod..=pod]);
         std::fs::remove_dir_all(pods.file(pod, "volume")).unwrap();
@@ -232,16 +280,17 @@ fn ephemeral_pods_are_replaced_without_losing_data() {
     pods.wait_for_response(0, "/unique/ada", "Lovelace");
 
     running.clear();
-    (0..3).for_each(|pod| std::fs::remove_dir_all(pods.file(pod, "volume")).unwrap());
+    pods.lose_volumes();
     let running = [0, 1, 2].map(|pod| pods.start(pod));
-    running[0].wait_log("an empty store is forbidden by DEVTS_BOOTSTRAP=never");
+    running[0].wait_log(NOT_CREATED);
+    pods.wait_for_probe(0, NOT_CREATED);
     assert!(pods.request(0, "GET", "/ready", "").unwrap().starts_with("HTTP/1.1 503"));
 }
 
 #[test]
 #[ignore = "needs network namespaces"]
 fn pods_without_ipv4_form_a_cluster() {
-    match Pods::new("pods-6", "fd78::", environment_of_pods()) {
+    match Pods::new("pods-6", "fd78::", Deployment::kubernetes()) {
         Ok(pods) => stop(&mut pods.form()),
         Err(error) => skipped("the service in three pods without IPv4", &error),
     }
@@ -251,9 +300,7 @@ fn pods_without_ipv4_form_a_cluster() {
 #[ignore = "needs network namespaces"]
 fn compose_containers_form_a_cluster() {
     let compose = &YamlLoader::load_from_str(COMPOSE).unwrap()[0];
-    let variables = compose["x-store"]["environment"].as_hash().unwrap().iter();
-    let environment = variables.map(|(name, value)| (text(name), text(value)));
-    let pods = match Pods::new("containers", "10.78.0.", environment.collect()) {
+    let pods = match Pods::new("containers", "10.78.0.", Deployment::compose()) {
         Ok(pods) => pods,
         Err(error) => return skipped("the service in three containers", &error),
     };
@@ -275,12 +322,13 @@ fn compose_containers_form_a_cluster() {
 #[test]
 #[ignore = "needs network namespaces"]
 fn pods_with_one_certificate_each_link_directly_through_one_port() {
-    let mut environment = environment_of_pods();
+    let mut deployment = Deployment::kubernetes();
+    let environment = &mut deployment.environment;
     environment.retain(|(name, _)| !["DEVTS_KEY_FILE", "STOP_DELAY"].contains(&name.as_str()));
     let files =
         [("DEVTS_CA_FILE", "ca.pem"), ("DEVTS_CERT_FILE", "node.pem"), ("DEVTS_CERT_KEY_FILE", "node.key")];
     environment.extend(files.map(|(name, file)| (name.into(), file.into())));
-    let pods = match Pods::new("certified-pods", "10.78.0.", environment) {
+    let pods = match Pods::new("certified-pods", "10.78.0.", deployment) {
         Ok(pods) => pods,
         Err(error) => return skipped("the service in three pods with certificates", &error),
     };

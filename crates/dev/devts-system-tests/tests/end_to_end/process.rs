@@ -8,6 +8,10 @@ use std::time::Duration;
 /// The timeout for an example that runs simulations. Those take minutes in a build without optimisation.
 pub(crate) const SIMULATION_TIMEOUT: Duration = Duration::from_secs(3600);
 
+/// What an instance reports while it waits for `devts init`.
+#[cfg(target_os = "linux")]
+pub(crate) const NOT_CREATED: &str = "the cluster has not been created, or its data is missing";
+
 /// The runtime of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Runtime {
@@ -185,6 +189,12 @@ fn number(line: &str) -> i64 {
 /// Returns the path of an example's binary.
 pub(crate) fn program(example: &str) -> PathBuf {
     devts_harness::example(example).unwrap()
+}
+
+/// Returns the path of the `devts` command.
+#[cfg(target_os = "linux")]
+pub(crate) fn devts() -> PathBuf {
+    devts_harness::binary("devts").unwrap()
 }
 
 /// Reserves a port for the rest of the test run.

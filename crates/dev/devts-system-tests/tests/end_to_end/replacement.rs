@@ -41,9 +41,7 @@ impl Platform {
             let mut command = Command::new(binary);
             command.arg("serve").env("HTTP_ADDRESS", address(port)).env("PROXIES", "1");
             command.env("DEVTS_SEEDS", seeds.join(",")).env("DEVTS_BIND", &seeds[instance]);
-            command
-                .env("DEVTS_EXPECT", "3")
-                .env("DEVTS_BOOTSTRAP", if new.start == 0 { "auto" } else { "never" });
+            command.env("DEVTS_EXPECT", "3");
             command.env("DEVTS_DATA", self.directory.path().join(instance.to_string()));
             processes.push(Process::run(Runtime::Tokio, command, &format!("instance {instance}")));
         }

@@ -1,11 +1,11 @@
 //! Runs the `service` example on loopback: its routes, readiness, shutdown and data directory.
 
 use crate::http::Site;
-use crate::process::{Process, Runtime, free_address, free_port, program};
+use crate::process::{NOT_CREATED, Process, Runtime, devts, free_address, free_port, program};
 use crate::systemd::next_notification;
 use devts::security::Keyring;
 use devts_harness::http::{Connection, Request};
-use devts_harness::{Directory, run};
+use devts_harness::{Directory, TIMEOUT, run};
 use devts_nodes::{Kv, KvHandle};
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener};
@@ -81,6 +81,18 @@ impl Deployment {
         self.start_with(instance, &[NO_KEY, ("DEVTS_DATA", "")])
     }
 
+    /// Starts `devts init` once these instances wait for it. The command exits when all kinds have started.
+    fn init<'a>(&self, sites: impl IntoIterator<Item = &'a Site>) -> Process {
+        for site in sites {
+            site.process.wait_log(NOT_CREATED);
+        }
+        let mut command = Command::new(devts());
+        command.args(["init", &self.addresses[0], "--timeout", &TIMEOUT.as_secs().to_string()]);
+        command.envs([("DEVTS_CLUSTER", "store"), ("DEVTS_KEY_FILE", "cluster.keys")]);
+        command.current_dir(self.directory.path());
+        Process::run(Runtime::Tokio, command, "`devts init`")
+    }
+
     fn start_with(&self, instance: usize, overrides: &[(&str, &str)]) -> Site {
         let mut command = Command::new(program("service"));
         command.env("DEVTS_SEEDS", self.addresses.join(",")).env("DEVTS_BIND", &self.addresses[instance]);
@@ -121,6 +133,7 @@ const NO_QUORUM: &str = "node `raft-store` is not ready: the store has no quorum
 fn three_services_run_on_one_machine() {
     let deployment = Deployment::new("services");
     let sites = [0, 1, 2].map(|instance| deployment.start(instance));
+    assert!(deployment.init(&sites).wait_exit().success());
     sites.iter().for_each(|site| wait_for(site, "/ready/store", 200, READY));
     assert_eq!(put(&sites[0], "/store/drink", "tea"), 200);
     sites.iter().for_each(|site| wait_for(site, "/store/drink", 200, "tea"));
@@ -140,6 +153,7 @@ fn service_stays_in_the_load_balancer_while_its_store_has_no_quorum() {
     let systemd = UnixDatagram::bind(deployment.directory.path().join("notify")).unwrap();
     let first = deployment.start_with(0, &[("NOTIFY_SOCKET", "notify")]);
     let mut second = deployment.start(1);
+    let mut init = deployment.init([&first, &second]);
 
     // Two instances found a cluster and can use the map, but a new store needs the third.
     for site in [&first, &second] {
@@ -153,6 +167,7 @@ fn service_stays_in_the_load_balancer_while_its_store_has_no_quorum() {
     let mut third = deployment.start(2);
     [&first, &second, &third].into_iter().for_each(|site| wait_for(site, "/ready/store", 200, READY));
     first.process.wait_log("this instance is ready");
+    assert!(init.wait_exit().success());
 
     second.process.kill();
     third.process.kill();
