@@ -78,8 +78,14 @@ def free_addresses(count: int) -> list[str]:
 
 @contextlib.contextmanager
 def counters(directory: pathlib.Path, targets: list[str], addresses: list[str], first: int) -> Iterator[None]:
-    """Runs the README's counter as a cluster, whose instances must get the numbers from `first` on."""
-    cluster = {"DEVTS_SEEDS": ",".join(addresses), "DEVTS_EXPECT": str(len(addresses)), "DEVTS_KEY_FILE": "keys"}
+    """Runs the README's counter as a cluster, whose instances must get the numbers from `first` on.
+
+    The first start has no key, and so needs no `devts init`. The counter makes its call at once, and that call would time
+    out before an emulated command has created the cluster.
+    """
+    cluster = {"DEVTS_SEEDS": ",".join(addresses), "DEVTS_EXPECT": str(len(addresses))}
+    if first > 1:
+        cluster["DEVTS_KEY_FILE"] = "keys"
     with contextlib.ExitStack() as stack:
         programs = []
         for target, address in zip(targets, addresses, strict=True):
@@ -101,14 +107,14 @@ def data_path(target: str, path: pathlib.Path) -> str:
 def check_mixed(directory: pathlib.Path, *platforms: str) -> None:
     """The platforms move from directory to directory, until each has opened the files of both others."""
     run(platforms[0], "devts", ["keygen", "keys"], directory)
-    devts = lambda target, *arguments: run(target, "devts", arguments, directory, DEVTS_KEY_FILE="keys")
+    devts = lambda target, *arguments: run(target, "devts", arguments, directory)
     addresses = free_addresses(3)
     for turn, shift in enumerate([0, 1, 2, 1, 0]):
         targets = [*platforms[shift:], *platforms[:shift]]
         with counters(directory, targets, addresses, first=1 + 3 * turn):
             if turn == 4:
                 for target, address in zip(targets, addresses):
-                    devts(target, "backup", address, f"{target}.backup")
+                    devts(target, "backup", address, f"{target}.backup", "--key", "keys")
     for writer in platforms:
         for reader in (platform for platform in platforms if platform != writer):
             address = free_addresses(1)

@@ -110,7 +110,7 @@ def measure(cluster, megabytes, megabits, far_programs):
     over_bad_link("a new replica", lambda: size, megabits, lambda: join(cluster, serve))
     cluster.destroy(*bench.INSTANCES)
     for index in bench.INSTANCES:
-        cluster.start(index, DEVTS_BOOTSTRAP="never")
+        cluster.start(index)
     for index in bench.INSTANCES:
         cluster.wait_for(lambda: cluster.request(index, "/"))
     over_bad_link("a restore on empty disks", lambda: size, megabits, command("restore", cluster.seeds[0], backup))

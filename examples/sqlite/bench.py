@@ -184,6 +184,12 @@ class Cluster:
         for index in indexes:
             assert self.sql(index, "query", "SELECT count(*) FROM data") == [[self.rows]]
 
+    def create(self):
+        """Runs `devts init`, which only a cluster with a key needs."""
+        for index in INSTANCES:
+            self.wait_for(lambda: self.request(index, "/"))
+        subprocess.run([self.programs / "devts", "init", self.seeds[0]], env=ENVIRONMENT, check=True)
+
     def run_cli(self, command):
         arguments = [self.programs / "devts", command, self.seeds[0], self.directory / "backup"]
         _, status, usage = os.wait4(os.posix_spawn(arguments[0], arguments, ENVIRONMENT), 0)
@@ -208,6 +214,8 @@ class Cluster:
 def fill(cluster, megabytes):
     for index in INSTANCES:
         cluster.start(index)
+    if "DEVTS_KEYS" in ENVIRONMENT:
+        cluster.create()
     cluster.wait_until_ready(*INSTANCES)
     cluster.sql(0, "execute", "CREATE TABLE data (id INTEGER PRIMARY KEY, value TEXT)")
     cluster.insert(megabytes)
@@ -274,9 +282,8 @@ def replace_under_writes(cluster):
 def restore(cluster):
     cluster.destroy(*INSTANCES)
     for index in INSTANCES:
-        cluster.start(index, DEVTS_BOOTSTRAP="never")
-    for index in INSTANCES:
-        cluster.wait_for(lambda: cluster.request(index, "/"))
+        cluster.start(index)
+    cluster.wait_until_ready(*INSTANCES)  # without a key, the instances create an empty cluster
     cluster.run_cli("restore")
     cluster.wait_until_ready(*INSTANCES)
     cluster.check_rows(*INSTANCES)

@@ -38,7 +38,8 @@ fn run_member(_: &Flags) -> Result {
 }
 
 async fn start(process: &Process) -> Result<(Services, Streams)> {
-    Ok((Services::start(process).await?, Streams::start(process).await?))
+    let services = Services::builder().bootstrap(true).start(process).await?; // each instance starts only once
+    Ok((services, Streams::start(process).await?))
 }
 
 pub(super) async fn measure(options: &Options, report: &mut Report) -> Result {

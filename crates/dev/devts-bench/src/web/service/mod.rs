@@ -72,7 +72,8 @@ fn run(_: &Flags) -> Result {
 
 async fn serve_on_devts(listener: TcpListener) -> Result {
     let process = Process::from_env()?;
-    let mut services = Services::builder();
+    // The cluster lasts for one benchmark, which loses no volume, so this can replace `devts init`.
+    let mut services = Services::builder().bootstrap(true);
     if let Ok(entries) = std::env::var(SESSION_CAPACITY) {
         services = services.session_capacity(Limits { entries: entries.parse()?, bytes: usize::MAX });
     }
