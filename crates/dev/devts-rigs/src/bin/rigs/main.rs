@@ -10,6 +10,8 @@
 mod broken_host;
 #[cfg(any(feature = "stress", feature = "upgrades"))]
 mod child;
+#[cfg(feature = "upgrades")]
+mod cluster_record;
 #[cfg(feature = "stress")]
 mod deployments;
 #[cfg(feature = "upgrades")]
@@ -54,6 +56,8 @@ struct Rig {
 const RIGS: &[Rig] = &[
     #[cfg(feature = "stress")]
     broken_host::RIG,
+    #[cfg(feature = "upgrades")]
+    cluster_record::RIG,
     #[cfg(feature = "stress")]
     deployments::RIG,
     #[cfg(feature = "upgrades")]

@@ -77,6 +77,20 @@ pub(crate) fn call_everywhere(fleet: &mut Fleet, command: &str) -> Result {
     fleet.running().into_iter().try_for_each(|index| call_until_ok(fleet, index, command).map(drop))
 }
 
+/// Waits until `probe` fails on each running instance because the cluster has not been created. Fails at once
+/// if an instance serves.
+pub(crate) fn await_empty_cluster(fleet: &mut Fleet, probe: &str) -> Result {
+    for index in fleet.running() {
+        let is_waiting = retry(|| match fleet.call(index, probe) {
+            Ok(_) => Ok(false),
+            Err(error) if error.to_string().contains("the cluster has not been created") => Ok(true),
+            Err(error) => Err(error.into()),
+        })?;
+        require(is_waiting, format!("instance {index} serves with an empty directory"))?;
+    }
+    Ok(())
+}
+
 /// Fails unless the words that an instance has listed include all `expected` writes.
 pub(crate) fn require_writes<'a>(
     index: usize,

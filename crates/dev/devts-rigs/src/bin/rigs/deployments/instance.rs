@@ -22,7 +22,9 @@ const NAME: &str = "load";
 
 pub(crate) fn run<R: Release>() -> Result {
     child::run(async |process| {
-        let services = Services::start(&process).await?;
+        let builder =
+            if R::CREATES_CLUSTER { Services::builder().bootstrap(true) } else { Services::builder() };
+        let services = builder.start(&process).await?;
         let retention = Retention { age: Duration::from_secs(3600), ..Retention::default() };
         let streams = Streams::start_with(&process, retention).await?;
         let orders = process.join(Store::open(process.path("orders")?)?.machine::<R>()).await?.into();

@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) trait Release: Machine<Reply = ()> {
     /// The argument that makes the rig run as an instance of this release.
     const FLAG: &str;
+    /// Whether this release only runs at the first start, and takes the place of `devts init` there.
+    const CREATES_CLUSTER: bool;
 
     /// Returns the newest command that records an order.
     fn order(id: String) -> Self::Command;
@@ -37,6 +39,7 @@ impl Machine for First {
 
 impl Release for First {
     const FLAG: &str = "--first";
+    const CREATES_CLUSTER: bool = true;
 
     fn order(id: String) -> FirstCommand {
         FirstCommand::Order(id)
@@ -72,6 +75,7 @@ impl Machine for Second {
 
 impl Release for Second {
     const FLAG: &str = "--second";
+    const CREATES_CLUSTER: bool = false;
 
     fn order(id: String) -> SecondCommand {
         SecondCommand::Express(id)

@@ -38,8 +38,9 @@ enum Version {
 fn main() -> Result {
     let mut arguments = std::env::args().skip(2);
     match arguments.next().as_deref() {
-        Some("--old") => program::run(async |_, _| Ok(())),
-        Some("--new") => program::run(write_to_named_map),
+        // The old instances only run at the first start. This version needs the option when it stands in.
+        Some("--old") => program::run(Services::builder().bootstrap(true), async |_, _| Ok(())),
+        Some("--new") => program::run(Services::builder(), write_to_named_map),
         old => {
             let old = old.map_or_else(std::env::current_exe, |old| Ok(old.into()))?;
             let old_devts = arguments.next().map(PathBuf::from);

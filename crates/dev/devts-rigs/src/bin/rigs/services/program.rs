@@ -11,7 +11,7 @@
 use crate::child;
 use devts::{Error, Process, Result};
 use devts_examples::say;
-use devts_nodes::{FeedItem, Services};
+use devts_nodes::{FeedItem, Services, ServicesBuilder};
 use futures_util::future::{join5, select};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,9 +30,12 @@ const TOPIC: &str = "ticks";
 const ROOM: &str = "instances";
 
 /// Runs an instance. `extend` adds the parts that only the new version of the service has.
-pub(crate) fn run(extend: impl AsyncFnOnce(&Process, &Services) -> Result) -> Result {
+pub(crate) fn run(
+    builder: ServicesBuilder,
+    extend: impl AsyncFnOnce(&Process, &Services) -> Result,
+) -> Result {
     child::run(async |process| {
-        let services = Services::start(&process).await?;
+        let services = builder.start(&process).await?;
         extend(&process, &services).await?;
         // Each instance works on one queue and pushes to all, so that jobs pass between every pair.
         let queue = services.queue::<String>(format!("jobs-{}", var("FLEET_INDEX")?));

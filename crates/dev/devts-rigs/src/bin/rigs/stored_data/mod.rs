@@ -13,7 +13,9 @@ mod notes;
 mod program;
 mod rolling;
 
-use crate::parent::{call_everywhere, devts_command, require, retry, secure, with_fleet};
+use crate::parent::{
+    await_empty_cluster, call_everywhere, devts_command, require, retry, secure, with_fleet,
+};
 use crate::{Rig, child};
 use devts::{Error, Result};
 use devts_examples::say;
@@ -30,14 +32,16 @@ const INSTANCES: usize = 3;
 struct Version<'a> {
     rigs: &'a str,
     devts: &'a str,
+    /// Whether instances with empty directories wait for `devts init` or a restore.
+    waits_when_empty: bool,
 }
 
 fn main() -> Result {
     match &Vec::from_iter(std::env::args())[..] {
         [_, _, flag] if flag == child::FLAG => program::run(),
         [new, _, old, old_devts, new_devts] => with_fleet(RIG.name, INSTANCES, |fleet| {
-            let old = Version { rigs: old, devts: old_devts };
-            upgrade(&mut secure(fleet)?, old, Version { rigs: new, devts: new_devts })
+            let old = Version { rigs: old, devts: old_devts, waits_when_empty: false };
+            upgrade(&mut secure(fleet)?, old, Version { rigs: new, devts: new_devts, waits_when_empty: true })
         }),
         _ => Err(Error::msg(format!("usage: rigs {} {}", RIG.name, RIG.arguments))),
     }
@@ -70,8 +74,14 @@ fn upgrade(fleet: &mut Fleet, old: Version, new: Version) -> Result {
 fn restore(fleet: &mut Fleet, version: Version, file: &str) -> Result {
     kill_all(fleet);
     (0..INSTANCES).try_for_each(|index| fleet.erase(index))?;
-    start(fleet, version)?;
-    devts(fleet, version, &["restore", file, "--replace"])?;
+    if version.waits_when_empty {
+        spawn(fleet, version)?;
+        await_empty_cluster(fleet, "ready")?;
+        devts(fleet, version, &["restore", file])?;
+    } else {
+        start(fleet, version)?;
+        devts(fleet, version, &["restore", file, "--replace"])?;
+    }
     check(fleet, &["early", "late"])
 }
 
@@ -103,12 +113,17 @@ fn write_data(fleet: &mut Fleet, version: Version) -> Result {
 
 /// Starts the instances that are not running, and waits until all are ready.
 fn start(fleet: &mut Fleet, version: Version) -> Result {
+    spawn(fleet, version)?;
+    call_everywhere(fleet, "ready")
+}
+
+fn spawn(fleet: &mut Fleet, version: Version) -> Result {
     let running = fleet.running();
     for index in (0..INSTANCES).filter(|index| !running.contains(index)) {
         say(format_args!("starting {} as instance {index}", version.rigs));
         fleet.start(index, version.rigs, &[RIG.name, child::FLAG])?;
     }
-    call_everywhere(fleet, "ready")
+    Ok(())
 }
 
 /// Waits until every instance has all data of these batches.
