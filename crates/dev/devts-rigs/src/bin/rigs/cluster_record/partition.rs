@@ -6,12 +6,14 @@
 use devts::Result;
 use devts_harness::Fleet;
 use std::io::{self, Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use std::{fs, thread};
 
 const POLL: Duration = Duration::from_millis(50);
+/// In `/proc/net/tcp`, counted from the column after the two addresses.
+const INODE_COLUMN: usize = 6;
 
 #[derive(Clone, Copy)]
 struct Isolated {
@@ -63,7 +65,7 @@ impl Partition {
             let crosses = crosses.clone();
             let is_cut = move || {
                 partition.isolated().is_some_and(|Isolated { index, process_id }| {
-                    *crosses.get_or_init(|| (target == index) != owns_connection(process_id, ports))
+                    *crosses.get_or_init(|| target == index || owns_connection(process_id, ports))
                 })
             };
             thread::spawn(move || forward(from, to, is_cut));
@@ -89,13 +91,13 @@ fn forward(mut from: TcpStream, mut to: TcpStream, is_cut: impl Fn() -> bool) {
 /// Returns whether a process has the socket with this local and remote port. All connections come from
 /// 127.0.0.1, so only the owner of the socket identifies the client.
 fn owns_connection(process_id: u32, ports: [u16; 2]) -> bool {
-    let [local, remote] = ports.map(|port| format!(":{port:04X}"));
+    // This delays a handshake, and the table has thousands of rows, so only the matching row is parsed.
     let table = fs::read_to_string("/proc/net/tcp").expect("the rig runs on Linux");
-    let mut rows = table.lines().map(|line| Vec::from_iter(line.split_whitespace()));
-    let Some(row) = rows.find(|row| row[1].ends_with(&local) && row[2].ends_with(&remote)) else {
-        return false;
-    };
-    let socket = format!("socket:[{}]", row[9]);
+    let loopback = u32::from_ne_bytes(Ipv4Addr::LOCALHOST.octets());
+    let addresses = ports.map(|port| format!("{loopback:08X}:{port:04X}")).join(" ");
+    let row = table.split_once(&addresses).map(|(_, rest)| rest);
+    let Some(inode) = row.and_then(|row| row.split_whitespace().nth(INODE_COLUMN)) else { return false };
+    let socket = format!("socket:[{inode}]");
     let mut descriptors = fs::read_dir(format!("/proc/{process_id}/fd")).into_iter().flatten().flatten();
     descriptors
         .any(|descriptor| fs::read_link(descriptor.path()).is_ok_and(|link| link.as_os_str() == &*socket))
