@@ -8,6 +8,7 @@ pub mod bookkeeping;
 pub mod cut;
 pub mod gate;
 pub mod pki;
+pub mod record;
 pub mod tap;
 pub mod workers;
 

@@ -56,7 +56,7 @@ fn config() -> Config {
 fn nodes(world: &World, seeds: &'static [&str]) -> SimCluster<Notes> {
     SimCluster::new(world, 3, move |place| {
         let disk = if place.node() == 0 && place.start() > 1 { "new" } else { "notes" };
-        devts::join(seeds, Notes::default()).config(config()).data(disk)
+        devts::join(seeds, Notes::default()).config(config()).data(disk).bootstrap(disk == "new")
     })
 }
 

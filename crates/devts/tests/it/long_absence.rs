@@ -1,6 +1,7 @@
 //! Tests persistent nodes that are away for longer than their peers remember incarnations, and nodes that
 //! restart daily. Runs in virtual time, where a "day" is a shortened `forget_after`.
 
+use crate::common::record::share_cluster_id;
 use crate::common::with_day;
 use crate::common::workers::worker;
 use devts::handlers::Gap;
@@ -238,6 +239,7 @@ fn old_state_does_not_overwrite_a_newer_one() {
             let sum = Sum { total: 0, missed: 0, is_event_sourced: false };
             devts::join("n1:4000,n2:4000", sum).config(config.clone()).data("sum")
         });
+        (0..2).for_each(|node| share_cluster_id(&cluster.machine(node).unwrap(), "sum"));
         start(&cluster, 0).await.emit(Add(1)).include_self().await.unwrap();
         cluster.handle(0).stop().await.unwrap();
         start(&cluster, 1).await.emit(Add(20)).include_self().await.unwrap();

@@ -16,7 +16,7 @@ fn empty_node_does_not_overwrite_the_state_of_stopped_nodes() {
     for expected in [0, 3] {
         with_world(1, async |world| {
             let cluster = SimCluster::new(world, 3, move |_| {
-                devts::join("worker:4000", Ledger::default()).expect(expected).data("ledger")
+                devts::join("worker:4000", Ledger::default()).expect(expected).data("ledger").bootstrap(true)
             });
             let _worker = worker(world).await;
             cluster.start_together(0..2, 20 * SECOND).await;
@@ -39,7 +39,7 @@ fn empty_node_does_not_overwrite_the_state_of_stopped_nodes() {
 fn empty_node_does_not_overwrite_the_state_of_a_node_unknown_to_the_members() {
     with_world(1, async |world| {
         let cluster = SimCluster::new(world, 2, move |_| {
-            devts::join("worker:4000,later:4000", Ledger::default()).data("ledger")
+            devts::join("worker:4000,later:4000", Ledger::default()).data("ledger").bootstrap(true)
         });
         let worker = worker(world).await;
         cluster.start_and_wait(0, 10 * SECOND).await;
@@ -62,7 +62,10 @@ fn empty_node_does_not_overwrite_the_state_of_a_long_stopped_node() {
         let config = with_day(20 * SECOND);
         let worker_config = config.clone();
         let cluster = SimCluster::new(world, 2, move |_| {
-            devts::join("worker:4000", Ledger::default()).config(config.clone()).data("ledger")
+            devts::join("worker:4000", Ledger::default())
+                .config(config.clone())
+                .data("ledger")
+                .bootstrap(true)
         });
         let _worker = worker_with(world, worker_config).await;
         cluster.start_and_wait(0, 10 * SECOND).await;

@@ -1,7 +1,7 @@
 //! The `devts` command of an operator: a guest on a host of its own, which is killed on drop.
 
 use super::instance::{Instance, Settings};
-use devts::sim::{Fault, Machine, World};
+use devts::sim::{Fault, Machine, MachineId, World};
 use devts::{NodeHandle, Result};
 use devts_fixtures::SECOND;
 use devts_fixtures::nodes::Operator;
@@ -35,6 +35,10 @@ impl Guest {
     pub(super) async fn init(&self, kinds: &[&str]) -> Result<Initialized> {
         let kinds = kinds.iter().map(|kind| kind.to_string()).collect();
         Init { kinds, import_from: None, timeout: 10 * SECOND }.run(&self.node).await
+    }
+
+    pub(super) fn machine_id(&self) -> MachineId {
+        self.host.1.id()
     }
 
     pub(super) fn backups(&self) -> Backups {

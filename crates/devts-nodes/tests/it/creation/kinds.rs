@@ -5,6 +5,7 @@ use super::site::{Site, with_site};
 use devts::__private::founding::KindState;
 use devts::sim::Fault;
 use devts_fixtures::SECOND;
+use devts_nodes::Kv;
 use futures_util::future::join;
 
 const NEW_KINDS: [&str; 2] = ["raft-store#orders", "kv#carts"];
@@ -187,5 +188,32 @@ fn backup_that_starts_before_the_nodes_with_the_record_have_joined_omits_no_kind
         if let (Ok(backup), ()) = join(guest.backups().take(), later_nodes).await {
             assert_eq!(backup.parts().len(), 4, "the backup has succeeded without the old kinds");
         }
+    });
+}
+
+#[test]
+fn first_node_that_has_lost_its_directory_keeps_the_id_of_the_later_nodes() {
+    with_site(1, async |site| {
+        let id = site.create().await;
+        site.instances[0].delete_directory(BASE_KINDS[0]);
+        site.configure(|settings| settings.bootstrap = Some(true));
+        site.restart().await;
+        site.until_serving().await;
+        assert_eq!(site.id(), id);
+        for kind in &BASE_KINDS[1..] {
+            site.assert_keys(kind, [1]).await;
+        }
+    });
+}
+
+#[test]
+fn map_without_a_directory_is_not_backed_up_in_place_of_the_missing_data() {
+    with_site(1, async |site| {
+        site.create().await;
+        site.configure(|settings| settings.kinds.retain(|kind| kind != MAP));
+        site.restart().await;
+        let _in_memory = site.instances[0].running().unwrap().process.join(Kv::default()).await.unwrap();
+        let error = site.guest().await.backups().take().await.unwrap_err().to_string();
+        assert!(error.contains("no running node of that kind has a data directory"), "{error}");
     });
 }

@@ -2,8 +2,9 @@
 
 use super::replica::{BASE_KINDS, MAP, NOTES, Replica, STORE};
 use super::site::{Site, with_site};
-use devts::__private::founding::{ClusterId, IdState};
-use devts_fixtures::{MILLISECOND, SECOND, timeout};
+use devts::__private::founding::{ClusterId, IdState, KindState};
+use devts::sim::Fault;
+use devts_fixtures::{MILLISECOND, SECOND, timeout, wait_while};
 use devts_nodes::backup::Backup;
 use futures_util::future::select;
 use std::pin::pin;
@@ -144,5 +145,78 @@ fn recovery_keeps_the_id() {
         for kind in BASE_KINDS {
             site.assert_keys(kind, [1]).await;
         }
+    });
+}
+
+#[test]
+fn backup_fails_while_a_restore_is_incomplete() {
+    with_site(3, async |site| {
+        let (_, backup) = lose_everything(site).await;
+        let guest = site.guest().await;
+        let maps = guest.backups().only(MAP);
+        let is_pending =
+            || site.instances[0].replica(MAP).record().state_of(MAP) != Some(KindState::Restoring);
+        select(pin!(maps.restore(&backup)), pin!(wait_while(&site.world, MILLISECOND, is_pending))).await;
+        site.world.sleep(5 * SECOND).await;
+        let error = maps.take().await.unwrap_err().to_string();
+        assert!(error.contains("the restore of `kv` is incomplete"), "{error}");
+    });
+}
+
+#[test]
+fn restore_that_a_store_refuses_leaves_a_waiting_map_to_its_old_data() {
+    with_site(3, async |site| {
+        site.create().await;
+        let backup = site.guest().await.backups().take().await.unwrap();
+        site.instances.iter().for_each(|instance| instance.delete_directory(MAP));
+        site.restart().await;
+        assert!(site.guest().await.backups().restore(&backup).await.is_err(), "the store has data");
+        site.assert_waiting("the data of `kv` is missing").await;
+    });
+}
+
+#[test]
+fn store_that_starts_from_a_file_lets_no_other_kind_of_that_file_start_empty() {
+    with_site(1, async |site| {
+        let (_, backup) = lose_everything(site).await;
+        let instance = &site.instances[0];
+        instance.kill();
+        let file = instance.machine.disk().open(&format!("empty/{STORE}/backup")).unwrap();
+        file.append(&backup.into_bytes()).unwrap();
+        site.restart().await;
+        site.assert_waiting("is missing: the cluster has had it").await;
+        site.assert_keys(STORE, [1]).await;
+        assert_eq!(Vec::from_iter(instance.replica(STORE).record().kinds_with_data()), [MAP, NOTES, STORE]);
+    });
+}
+
+#[test]
+fn backup_of_one_kind_lets_no_other_kind_start_empty_later() {
+    with_site(1, async |site| {
+        site.create().await;
+        let backup = site.guest().await.backups().only(STORE).take().await.unwrap();
+        site.instances[0].mount("empty");
+        site.configure(|settings| settings.kinds = vec![STORE.into()]);
+        site.restart().await;
+        site.guest().await.backups().restore(&backup).await.unwrap();
+        site.configure(|settings| settings.kinds.push(NOTES.into()));
+        site.restart().await;
+        site.assert_waiting("the data of `notes` is missing").await;
+    });
+}
+
+#[test]
+fn guest_follows_its_seed_address_to_the_restored_cluster() {
+    with_site(1, async |site| {
+        site.create().await;
+        let guest = site.guest().await;
+        let backup = guest.backups().take().await.unwrap();
+        site.instances[0].mount("empty");
+        site.world.apply(&Fault::partition(guest.machine_id(), site.instances[0].machine.id())).unwrap();
+        site.restart().await;
+        site.guest().await.backups().restore(&backup).await.unwrap();
+        site.world.apply(&Fault::Heal).unwrap();
+        site.world.sleep(90 * SECOND).await;
+        assert_eq!(guest.backups().take().await.unwrap().parts().len(), 3);
     });
 }

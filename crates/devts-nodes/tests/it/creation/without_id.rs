@@ -4,6 +4,7 @@ use super::instance::Instance;
 use super::replica::{BASE_KINDS, MAP, Replica};
 use super::site::{Site, with_site};
 use devts::__private::founding::IdState;
+use devts::sim::Fault;
 use devts_fixtures::{MINUTE, SECOND};
 use std::fs;
 use std::path::Path;
@@ -110,4 +111,24 @@ fn created_cluster_refuses_data_from_loopback() {
             assert_is_refused(&site.instances[0], &Site::new(&site.world, "p", 3)).await;
         });
     }
+}
+
+/// The cluster is out of reach at first, so the node must not give the data an id while it is joining.
+#[test]
+fn created_cluster_takes_data_over_on_request() {
+    with_site(3, async |site| {
+        load_sample(site);
+        let created = Site::new(&site.world, "p", 3);
+        let id = created.create().await;
+        let stranger = &site.instances[0];
+        stranger.settings.with(|settings| settings.seeds = created.instances[0].settings.get().seeds);
+        stranger.machine.disk().open("data/kv/take-over").unwrap();
+        site.world.apply(&Fault::isolate(stranger.machine.id(), 6)).unwrap();
+        stranger.restart();
+        site.world.sleep(3 * SECOND).await;
+        site.world.apply(&Fault::Heal).unwrap();
+        site.world.sleep(MINUTE).await;
+        assert_eq!((stranger.probe(), stranger.replica(MAP).record().id), (Ok(()), id));
+        assert!(count_keys(stranger).await > 1);
+    });
 }

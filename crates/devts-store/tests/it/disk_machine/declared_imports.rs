@@ -38,12 +38,11 @@ fn without_bootstrap(start: Start) -> Start {
     Start { bootstrap: Some(false), ..start }
 }
 
-/// Does what `devts init ADDRESS --import` does.
-async fn import_from(instance: &Instance) -> Result {
+/// Does what `devts init ADDRESS --import` does, and returns the kinds that it has created.
+async fn import_from(instance: &Instance) -> Result<Vec<String>> {
     let node = instance.store.node();
     let init = Init { import_from: Some(node.address()), timeout: 30 * SECOND, ..Init::default() };
-    assert_eq!(init.run(node).await?.created, ["raft-store"]);
-    Ok(())
+    Ok(init.run(node).await?.created)
 }
 
 async fn start(host: &Machine, start: Start) -> Result<Instance> {
@@ -180,6 +179,30 @@ fn undeclared_databases_that_differ_found_no_store_until_one_is_chosen() {
         import_from(&nodes[1]).await?;
         assert_all_read(&nodes, CURRENT).await
     });
+}
+
+#[test]
+fn later_choice_of_an_import_revokes_the_earlier_one() {
+    with_hosts(11, async |_, hosts| {
+        let non_voter = Start { may_vote: false, ..declared(OUTDATED) };
+        let nodes = start_all(hosts, &[declared(CURRENT), declared(NEW), declared(NEW), non_voter]).await?;
+        assert_eq!(import_from(&nodes[3]).await?, [""; 0], "a non-voter cannot found the store");
+        assert_eq!(import_from(&nodes[0]).await?, ["raft-store"]);
+        assert_all_read(&nodes, CURRENT).await
+    });
+}
+
+#[test]
+fn allow_bootstrap_chooses_the_import_of_its_node() {
+    for chosen in 0..2 {
+        with_hosts(12, async |world, hosts| {
+            let imports = [CURRENT, OUTDATED, NEW];
+            let nodes = start_all(hosts, &imports.map(declared)).await?;
+            world.sleep(10 * SECOND).await;
+            nodes[chosen].store.allow_bootstrap().await?;
+            assert_all_read(&nodes, imports[chosen]).await
+        });
+    }
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use super::nodes::{self, Probe, Settings};
 use super::plan::{DAY, Ending, Slot};
+use crate::common::record::share_cluster_id;
 use crate::common::with_day;
 use devts::sim::{Fault, Machine, World};
 use devts::{Builder, Cluster, Node, NodeId, Process, Runtime};
@@ -40,7 +41,7 @@ impl Settings for Placement {
     fn apply<N: Node>(&self, builder: Builder<N>) -> Builder<N> {
         let mut builder = builder.config(with_day(DAY)).bind(PORT);
         if let Some(directory) = &self.directory {
-            builder = builder.data(directory);
+            builder = builder.data(directory).bootstrap(true);
         }
         if self.ignores_others {
             builder = builder.events_from(&[]);
@@ -81,6 +82,7 @@ impl Host {
             id: NodeId::new(self.machine.id().0 as u64 + 1).filter(|_| has_fixed_id),
             ignores_others,
         };
+        placement.directory.iter().for_each(|directory| share_cluster_id(&self.machine, directory));
         let machine = self.machine.clone();
         let running = self.running.clone();
         self.machine.spawn(Box::pin(async move {
