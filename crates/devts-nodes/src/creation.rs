@@ -149,6 +149,7 @@ impl Init {
         for member in others.iter().filter(|other| own.iter().any(|own| own.kind == other.kind)) {
             node.request(member.id, ChooseImport { is_chosen: false }).await?;
         }
+        let record = founding::record(node); // a store that may start does so as soon as it has the choice
         let mut chosen = Vec::new();
         for member in own {
             if node.request(member.id, ChooseImport { is_chosen: true }).await? {
@@ -162,7 +163,6 @@ impl Init {
             )));
         }
         node.sleep(QUIET_TIME).await; // its peers must know of the choice before they may found the store
-        let record = founding::record(node);
         chosen.retain(|kind| record.state_of(kind) != Some(KindState::Founded));
         Ok(chosen)
     }

@@ -106,7 +106,8 @@ impl fmt::Display for StoreError {
             StoreError::NoMajority => {
                 "the store has no quorum, or this replica is not keeping up with it, so nothing has happened. \
                  More than half of its voters must be running and connected. A first start needs all expected \
-                 nodes, and `devts init` if they have a key. The nodes' logs say what is missing"
+                 nodes, and `devts init` if they have a key. The nodes' logs name a failed replica, and the \
+                 missing ones: start them again"
             }
             StoreError::Unknown => {
                 "the response was lost, so the write may have been applied or may still be: retry a `put` \

@@ -54,12 +54,14 @@ impl Backups {
         Ok(TakenState { saved: Some(saved), omission })
     }
 
-    /// Returns the address of a node of this kind that `source` remembers, and that is not running. Without such
-    /// a node, the cluster has lost the events of a gap, and a backup has all that is left.
+    /// Returns the address of a node of this kind that `source` remembers, and at which none is running. Without
+    /// such a node, the cluster has lost the events of a gap, and a backup has all that is left.
     async fn absent_replica(&self, kind: &str, source: NodeId) -> Result<Option<SocketAddr>, BackupError> {
         let known = self.cluster.nodes_of(source).await.map_err(BackupError::request(kind))?;
-        let absent = known.iter().find(|node| node.kind == kind && node.state != NodeState::Member);
-        Ok(absent.map(|node| node.address))
+        let (running, absent): (Vec<_>, Vec<_>) =
+            known.iter().filter(|node| node.kind == kind).partition(|node| node.state == NodeState::Member);
+        let mut addresses = absent.iter().map(|node| node.address);
+        Ok(addresses.find(|address| running.iter().all(|node| node.address != *address)))
     }
 
     /// Fails if the cluster has recorded data of this kind. Other nodes have none, even if they do not respond.

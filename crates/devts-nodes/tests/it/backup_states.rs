@@ -396,9 +396,12 @@ fn backup_comes_from_the_most_complete_replica_and_reports_its_gaps() {
         service.sleep(300 * SECOND).await;
         service.cluster.heal();
         service.sleep(150 * SECOND).await;
+        service.power_off(1..2)?;
+        service.sleep(10 * SECOND).await;
         let refusal = service.backups().take().await.unwrap_err().to_string();
         assert!(refusal.contains("`words#a` is missing 2 events"), "{refusal}");
-        let backup = service.backups().take_stale().await?;
+        service.start(1..2).await?;
+        let backup = service.backups().take().await?;
         assert!(backup.to_string().ends_with("is missing 2 events"), "{backup}");
         service.backups().replace(&backup).await?;
         service.assert_everywhere(&["x", "y", "z"]).await;

@@ -4,6 +4,7 @@ use crate::leader_changes::leader;
 use crate::placement::{self, NEVER, own_status};
 use devts::sim::{Fault, World};
 use devts::{Feed, FeedItem, NodeId, Result};
+use devts_fixtures::disks::permit_another_cluster;
 use devts_fixtures::store::hosts::{start, start_all, with_hosts};
 use devts_fixtures::store::machines::{Order, Stock};
 use devts_fixtures::{MILLISECOND, SECOND};
@@ -129,6 +130,7 @@ fn only_a_voter_takes_the_leadership() {
         let single = placement::start_with::<Stock>(&hosts[0], "", 1, "single").await?;
         single.take_leadership().await?;
         single.node().stop().await?;
+        permit_another_cluster(&hosts[1]);
         let mut stores = placement::start_all::<Stock>(hosts, &["", "", "", NEVER]).await?;
         stores[0].apply(Order::Tea(1)).await?;
         stores.push(start(&hosts[4]).await?);

@@ -5,6 +5,7 @@ use crate::placement::{NEVER, own_status, start_with};
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{self, Fault, Shared, World};
+use devts_fixtures::disks::permit_another_cluster;
 use devts_fixtures::store::hosts::{start_all, with_hosts};
 use devts_fixtures::store::machines::{Order, Stock};
 use devts_fixtures::{SECOND, gauge, logs};
@@ -129,6 +130,7 @@ async fn found_beside_predecessor(
     world.apply(&Fault::power_off(hosts[0].id()))?;
     world.apply(&Fault::partition(hosts[0].id(), hosts[1].id()))?;
     world.sleep(60 * SECOND).await;
+    permit_another_cluster(&hosts[1]);
     let voter = start_with::<Stock>(&hosts[0].start(), "", 1, "empty").await?;
     world.sleep(5 * SECOND).await;
     world.apply(&Fault::Heal)?;

@@ -14,6 +14,11 @@ pub fn set_sync_time(host: &sim::Machine, millis: u64) {
     host.disk().set_speed(Some(SYNC_BYTES * 1000 / millis));
 }
 
+/// Lets the next nodes without data start without `devts init`, as the first ones of a world do.
+pub fn permit_another_cluster(host: &sim::Machine) {
+    host.transport().has_simulated_cluster().unwrap().store(false, Relaxed);
+}
+
 pub fn directory(host: &sim::Machine, name: &str) -> Arc<dyn Disk> {
     Runtime::disk(host, name.as_ref()).unwrap()
 }

@@ -35,9 +35,9 @@ fn guard_keeps_an_empty_store_from_replacing_a_lost_one() {
         let instances = join_all([GUARDED; 3].map(|settings| fleet.start(settings))).await;
         let none_serves = || instances.iter().all(|instance| instance.process.can_serve().is_err());
         assert!(fleet.throughout(30 * SECOND, none_serves).await);
-        assert!(instances[0].process.can_serve().unwrap_err().to_string().contains("bootstrap(false)"));
+        assert!(instances[0].process.can_serve().unwrap_err().to_string().contains("devts init"));
         assert_eq!(logs::count("bootstrapping a new store"), 1);
-        assert!(logs::count("bootstrap(false)") >= 3);
+        assert!(logs::count("devts init") >= 3);
         Ok(())
     });
 }

@@ -149,6 +149,7 @@ async fn outdated_plan(world: &World, hosts: &[Machine], nodes: &mut Vec<Instanc
     world.apply(&Fault::isolate(hosts[0].id(), 6))?;
     world.sleep(30 * SECOND).await;
     nodes.push(Instance::start(&third).await?);
+    nodes[3].store.allow_bootstrap().await?;
     assert!(nodes[3].read().await?.is_empty());
     world.apply(&Fault::Heal)?;
     world.sleep(30 * SECOND).await;

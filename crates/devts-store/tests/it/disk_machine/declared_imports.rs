@@ -9,7 +9,6 @@ use devts_fixtures::disks::{SYNC_BYTES, directory, power_cycle};
 use devts_fixtures::store::hosts::with_hosts;
 use devts_fixtures::store::ledger::{self, Ledger};
 use devts_fixtures::{SECOND, logs, wait_while};
-use devts_nodes::creation::Init;
 use futures_util::future::{Either, select, try_join_all};
 use std::pin::pin;
 
@@ -36,13 +35,6 @@ fn undeclared(entries: &'static [&'static str]) -> Start {
 
 fn without_bootstrap(start: Start) -> Start {
     Start { bootstrap: Some(false), ..start }
-}
-
-/// Does what `devts init ADDRESS --import` does, and returns the kinds that it has created.
-async fn import_from(instance: &Instance) -> Result<Vec<String>> {
-    let node = instance.store.node();
-    let init = Init { import_from: Some(node.address()), timeout: 30 * SECOND, ..Init::default() };
-    Ok(init.run(node).await?.created)
 }
 
 async fn start(host: &Machine, start: Start) -> Result<Instance> {
@@ -83,7 +75,8 @@ fn imports_that_differ_stop_the_first_start_until_one_is_chosen() {
         let host = power_cycle(world, &hosts[2]);
         world.sleep(20 * SECOND).await;
         nodes[0].assert_cannot_serve("one of their instances is missing");
-        nodes[2] = start(&host, without_bootstrap(declared(OUTDATED))).await?;
+        nodes[2] = start(&host, declared(OUTDATED)).await?;
+        assert_eq!(nodes[0].import().await?, ["raft-store/ledger"]);
         assert_eq!(logs::lines("starting without data"), [""; 0]);
         assert_all_read(&nodes, CURRENT).await
     });
@@ -141,14 +134,6 @@ fn equal_imports_start_without_a_warning() {
 }
 
 #[test]
-fn only_import_that_may_bootstrap_wins() {
-    with_hosts(3, async |_, hosts| {
-        let outdated = without_bootstrap(declared(OUTDATED));
-        assert_all_read(&start_all(hosts, &[outdated, declared(CURRENT), outdated]).await?, CURRENT).await
-    });
-}
-
-#[test]
 fn declared_import_beats_larger_files_even_if_it_may_not_bootstrap() {
     with_hosts(4, async |_, hosts| {
         let starts = [undeclared(OUTDATED), undeclared(OUTDATED), without_bootstrap(declared(CURRENT))];
@@ -176,7 +161,7 @@ fn undeclared_databases_that_differ_found_no_store_until_one_is_chosen() {
             start_all(hosts, &[undeclared(CURRENT), undeclared(CURRENT), undeclared(OUTDATED)]).await?;
         world.sleep(60 * SECOND).await;
         nodes.iter().for_each(|node| node.assert_cannot_serve("databases to import differ"));
-        import_from(&nodes[1]).await?;
+        nodes[1].import().await?;
         assert_all_read(&nodes, CURRENT).await
     });
 }
@@ -186,8 +171,8 @@ fn later_choice_of_an_import_revokes_the_earlier_one() {
     with_hosts(11, async |_, hosts| {
         let non_voter = Start { may_vote: false, ..declared(OUTDATED) };
         let nodes = start_all(hosts, &[declared(CURRENT), declared(NEW), declared(NEW), non_voter]).await?;
-        assert_eq!(import_from(&nodes[3]).await?, [""; 0], "a non-voter cannot found the store");
-        assert_eq!(import_from(&nodes[0]).await?, ["raft-store"]);
+        assert_eq!(nodes[3].import().await?, [""; 0], "a non-voter cannot found the store");
+        assert_eq!(nodes[0].import().await?, ["raft-store/ledger"]);
         assert_all_read(&nodes, CURRENT).await
     });
 }

@@ -5,7 +5,7 @@ use devts::data::DataError;
 use devts::errors::JoinError;
 use devts::sim::{self, World};
 use devts::{Error, Result};
-use devts_fixtures::disks::{directory, power_cycle, wipe};
+use devts_fixtures::disks::{directory, permit_another_cluster, power_cycle, wipe};
 use devts_fixtures::logs;
 use devts_fixtures::store::hosts::with_hosts;
 use devts_fixtures::store::ledger::{self, FILE, Hook, Ledger};
@@ -79,6 +79,7 @@ fn files_of_another_store_are_neither_overwritten_nor_adopted() {
         alone.fill(1).await?;
         alone.store.node().stop().await?;
         let before = directory(&hosts[3], "engine").read(FILE)?;
+        permit_another_cluster(&hosts[0]);
         let others = Instance::start_all(&hosts[..3]).await?;
         others[0].fill(2).await?;
         for voters in [1, 3] {
@@ -143,7 +144,9 @@ fn database_on_any_one_of_three_new_instances_is_imported() {
             }
             let source = &hosts[seed as usize % 3];
             ledger::write(&*directory(source, "engine"), None, &["schema".into(), "imported".into()])?;
-            for node in Instance::start_all(&hosts[..3]).await? {
+            let nodes = Instance::start_all(&hosts[..3]).await?;
+            nodes[seed as usize % 3].import().await?;
+            for node in nodes {
                 assert_eq!(node.read().await?, ["schema", "imported"]);
             }
             Ok(())

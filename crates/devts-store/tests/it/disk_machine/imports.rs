@@ -45,14 +45,14 @@ fn database_of_an_instance_that_joins_late_is_saved() {
 }
 
 #[test]
-fn database_that_loses_a_tie_is_saved() {
+fn database_that_is_not_chosen_is_saved() {
     with_hosts(2, async |_, hosts| {
         put_database(&hosts[0], "one")?;
         put_database(&hosts[1], "two")?;
         let nodes = Instance::start_all(&hosts[..3]).await?;
-        nodes[1].read().await?;
-        let loser = if nodes[0].read().await? == ["one"] { "two" } else { "one" };
-        assert_restores(&saved_imports(hosts)?[0], &nodes[0], loser).await
+        nodes[0].import().await?;
+        assert_eq!(nodes[1].read().await?, ["one"]);
+        assert_restores(&saved_imports(hosts)?[0], &nodes[0], "two").await
     });
 }
 

@@ -26,6 +26,7 @@ use devts_fixtures::load::Outcome;
 use devts_fixtures::store::ledger::{COSTLY, Hook, Ledger};
 use devts_fixtures::store::workload::outcome;
 use devts_fixtures::{SECOND, gauge};
+use devts_nodes::creation::Init;
 use devts_store::{OnDisk, Store, StoreError, StoreHandle};
 use futures_util::future::try_join_all;
 use std::sync::Arc;
@@ -77,6 +78,13 @@ impl Instance {
 
     pub(crate) async fn start_all(hosts: &[sim::Machine]) -> Result<Vec<Instance>> {
         try_join_all(hosts.iter().map(Instance::start)).await
+    }
+
+    /// Does what `devts init ADDRESS --import` does, and returns the kinds that it has created.
+    async fn import(&self) -> Result<Vec<String>> {
+        let node = self.store.node();
+        let init = Init { import_from: Some(node.address()), timeout: 30 * SECOND, ..Init::default() };
+        Ok(init.run(node).await?.created)
     }
 
     /// Reads all entries linearizably.

@@ -35,6 +35,7 @@ fn long_transfer_shows_its_progress_and_does_not_time_out() {
         assert_eq!(logs::count("sending the state"), 1);
         assert!(logs::count("of about") >= 5);
         assert!(!has_spooled_files(&hosts[3]));
+        world.sleep(10 * SECOND).await; // a replica that was behind must keep up for a while
         Ok(new.process.ready()?)
     });
 }
