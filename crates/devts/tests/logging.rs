@@ -686,7 +686,11 @@ fn node_that_waits_for_its_data_logs_the_command_that_ends_the_wait() {
             let node = ledger(runtime, "n1:4000").bind(4000).data(directory).bootstrap(may_bootstrap);
             let node = node.await.unwrap();
             world.sleep(Duration::from_secs(1)).await;
-            (warnings_of(&node, &format!("run `devts init {}`", node.address())), node)
+            let prefix = info("devts::cluster", &node).replace("INFO", "WARN");
+            let command = format!("run `devts init {}`", node.address());
+            let is_wanted = |line: &&String| line.starts_with(&prefix) && line.contains(&command);
+            let warnings = LINES.lock().unwrap().iter().filter(is_wanted).count();
+            (warnings, node)
         };
         let (warnings, first) = start(&n1, "kept", true).await;
         assert_eq!(warnings, 0, "this may be the first start");

@@ -195,7 +195,7 @@ fn script_and_command_use_the_key_and_the_cluster_name_of_the_instance() {
         ("DEVTS_CLUSTER", "shop"),
         ("DEVTS_KEYS", &key),
     ];
-    assert_eq!(run(command(&["init"]).envs(variables), "").0, 0);
+    assert_eq!(run(command(&["init", &instance.port]).envs(variables), "").0, 0);
     assert_eq!(run(command(&["queue", "push", "mail", "1"]).envs(variables), "").0, 0);
     assert_eq!(run(command(&["queue", "push", "mail", "1"]).envs(variables[..3].to_vec()), "").0, 3);
 

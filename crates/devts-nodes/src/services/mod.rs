@@ -330,8 +330,8 @@ impl Services {
     ) -> ErasedFuture<'a, devts::Result<KvHandle>> {
         ErasedFuture::new(async move {
             // One path component with a prefix, so that even the name `..` cannot reach another node's
-            // directory.
-            let directory = process.path(format!("{KV_DIRECTORY}#{name}"))?;
+            // directory. `Process::path` would create it before the join has checked the name.
+            let directory = process.data_dir()?.join(format!("{KV_DIRECTORY}#{name}"));
             Ok(self.settings.join(process, Kv::new(config)).name(name).data(directory).await?.into())
         })
     }

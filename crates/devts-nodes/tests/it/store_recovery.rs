@@ -2,6 +2,7 @@
 
 use devts::sim::{Fault, Machine, Shared, World};
 use devts::{FeedItem, Result};
+use devts_fixtures::disks::permit_another_cluster;
 use devts_fixtures::store::hosts::{kill_all, start, start_all, with_hosts};
 use devts_fixtures::{SECOND, logs};
 use devts_nodes::backup::{BackupError, Backups};
@@ -179,6 +180,7 @@ fn recovery_replaces_an_empty_store_that_has_started_next_to_the_survivor() {
         world.sleep(SECOND).await;
         kill_all(world, &hosts[..3])?;
         hosts[2].disk().list().iter().try_for_each(|name| hosts[2].disk().remove(name))?;
+        permit_another_cluster(&hosts[3]);
         let new = start_all::<Queues>(&[hosts[2].start(), hosts[3].clone(), hosts[4].clone()]).await?;
         assert_eq!(new[0].get("key").await?, None);
         world.sleep(SECOND).await;

@@ -31,6 +31,6 @@ async fn failed_start_names_the_directory_and_can_be_retried() -> Result {
     assert_eq!(format!("{restarted:?}"), "Process { nodes: [], .. }");
 
     std::fs::remove_dir_all(queues)?;
-    Services::start(&restarted).await?.store().put("key", "value").await?;
+    Services::builder().bootstrap(true).start(&restarted).await?.store().put("key", "value").await?;
     restarted.stop().await
 }

@@ -7,7 +7,7 @@ use devts_proto::rng::Rng;
 use std::time::Duration;
 
 /// After an intended change in behaviour, update this hash and run the `soak` rig with many random seeds.
-const TRANSCRIPT: u64 = 12_436_366_601_858_548_270;
+const TRANSCRIPT: u64 = 10_136_029_162_042_078_293;
 
 /// Runs a random workload of events, sends and requests, while links break, paths are blocked, and nodes
 /// start, leave and crash. Half of the runs use a broadcast tree, and a third use small histories.

@@ -52,11 +52,12 @@ fn config() -> Config {
     with_day(100 * SECOND)
 }
 
-/// Creates three nodes. The first node loses its disk after its first start.
-fn nodes(world: &World, seeds: &'static [&str]) -> SimCluster<Notes> {
+/// Creates three nodes. The first node loses its disk after its first start, and then `starts_empty` or waits.
+fn nodes(world: &World, seeds: &'static [&str], starts_empty: bool) -> SimCluster<Notes> {
     SimCluster::new(world, 3, move |place| {
         let disk = if place.node() == 0 && place.start() > 1 { "new" } else { "notes" };
-        devts::join(seeds, Notes::default()).config(config()).data(disk).bootstrap(disk == "new")
+        let node = devts::join(seeds, Notes::default()).config(config()).data(disk);
+        if starts_empty && disk == "new" { node.bootstrap(true) } else { node }
     })
 }
 
@@ -107,7 +108,7 @@ async fn empty_founder_adopts_the_persisted_state_of_a_joiner(runtime: ArcRuntim
 fn founder_that_lost_its_disk_restores_the_state_of_a_joiner() {
     for seed in 0..10 {
         with_world(seed, async |world| {
-            let cluster = nodes(world, &SEEDS);
+            let cluster = nodes(world, &SEEDS, false);
             book_and_stop(&cluster).await;
             start(&cluster, 0).await;
             start(&cluster, 1).await;
@@ -122,7 +123,7 @@ fn founder_that_lost_its_disk_restores_the_state_of_a_joiner() {
 fn a_gap_closes_when_any_member_has_the_events() {
     for (before, after) in [(0, 0), (150, 0), (0, 400)] {
         with_world(1, async |world| {
-            let cluster = nodes(world, &["worker:4000"]);
+            let cluster = nodes(world, &["worker:4000"], true);
             let _worker = worker_with(world, config()).await;
             book_and_stop(&cluster).await;
             world.sleep(before * SECOND).await;

@@ -165,7 +165,9 @@ impl Node for Register {
 fn checkpoints_of_merged_states_do_not_pile_up_on_a_slow_disk() {
     with_world(1, async |world| {
         let cluster = SimCluster::new(world, 3, |_| {
-            devts::join("worker:4000,later:4000,last:4000", Register(BTreeSet::new())).data("register")
+            devts::join("worker:4000,later:4000,last:4000", Register(BTreeSet::new()))
+                .data("register")
+                .bootstrap(true)
         });
         let start = async |node| cluster.joined_after(node, 20 * SECOND).await;
         let lines =

@@ -235,7 +235,7 @@ fn long_diverged_nodes_without_merge_keep_their_states_and_report_gaps() {
 fn returning_node_keeps_events_that_the_members_are_missing() {
     with_world(1, async |world| {
         let cluster = SimCluster::new(world, 3, |_| {
-            devts::join("worker:4000", Notes::default()).config(config()).data("notes")
+            devts::join("worker:4000", Notes::default()).config(config()).data("notes").bootstrap(true)
         });
         let worker = worker_with(world, config()).await;
         book(&start(&cluster, 0).await, 0..1).await;

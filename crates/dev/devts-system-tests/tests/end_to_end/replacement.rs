@@ -36,7 +36,7 @@ impl Platform {
         let address = |port: u16| format!("127.0.0.1:{port}");
         let mut seeds = self.seeds.lock().unwrap();
         seeds.extend(new.clone().map(|_| address(free_port())));
-        let ports: Vec<(usize, u16)> = new.clone().map(|instance| (instance, free_port())).collect();
+        let ports: Vec<(usize, u16)> = new.map(|instance| (instance, free_port())).collect();
         for &(instance, port) in &ports {
             let mut command = Command::new(binary);
             command.arg("serve").env("HTTP_ADDRESS", address(port)).env("PROXIES", "1");

@@ -99,7 +99,7 @@ impl Replica {
         match self {
             Replica::Map(map) => map.put(key.to_string(), "").await?,
             Replica::Store(store) => _ = store.put(key.to_string(), "").await?,
-            Replica::Notes(notes) => _ = notes.emit(Add(key)).include_self().everywhere().await?,
+            Replica::Notes(notes) => notes.emit(Add(key)).include_self().everywhere().await?,
         }
         Ok(())
     }

@@ -191,7 +191,7 @@ fn summaries_of_emitters_reveal_the_events_that_a_node_has_missed() {
         world.sleep(60 * SECOND).await;
         // The summary of the other emitter shows that its event does not concern the counter.
         let (count, gaps) = counter.with(|counter, _| (counter.count, counter.gaps.clone())).await?;
-        assert_eq!((count, gaps), (0, vec![1..=absence::MISSED]));
+        assert_eq!((count, gaps.len(), gaps.first()), (0, 1, Some(&(1..=absence::MISSED))));
         Ok(())
     });
 }

@@ -5,6 +5,7 @@ use devts::sim::Shared;
 use devts::{Process, Result};
 use devts_fixtures::{Operate, SECOND};
 use devts_nodes::Services;
+use devts_nodes::creation::Init;
 use devts_nodes::store::StoreError;
 use devts_nodes::streams::{Cursor, Streams};
 
@@ -46,7 +47,7 @@ fn guarded_instance_does_not_serve_beside_the_last_replica_of_the_streams() {
 }
 
 #[test]
-fn guarded_service_gets_an_empty_history_only_once_the_guard_is_lifted() {
+fn guarded_service_gets_an_empty_history_only_on_request() {
     with_flag(async |instances, may_bootstrap| {
         let without_streams =
             instances.web(0).await.services.backups().only("raft-store/queues").take().await?;
@@ -61,15 +62,11 @@ fn guarded_service_gets_an_empty_history_only_once_the_guard_is_lifted() {
         web.services.backups().restore(&without_streams).await?;
         instances.sleep(10 * SECOND).await;
         let reason = instances.0.process(0).unwrap().can_serve().unwrap_err().to_string();
-        assert!(reason.contains("If the store is new and should start empty"), "{reason}");
+        assert!(reason.contains("the data of `raft-store/streams` is missing"), "{reason}");
 
-        may_bootstrap.set(true);
-        for instance in 0..3 {
-            instances.kill(instance)?;
-            instances.0.start_and_wait(instance, 10 * SECOND).await;
-            instances.0.process(instance).unwrap().can_serve()?;
-        }
-        let web = instances.web(0).await;
+        let kinds = vec!["kv".into(), "raft-store/streams".into()];
+        Init { kinds, import_from: None, timeout: 10 * SECOND }.run(web.services.kv().node()).await?;
+        instances.0.process(0).unwrap().can_serve()?;
         web.streams.append("room", 1_u64).await?;
         assert_eq!(take(&mut web.streams.subscribe("room", Cursor::OLDEST)).await, [Some(1)]);
         Ok(())

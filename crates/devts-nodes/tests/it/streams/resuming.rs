@@ -198,7 +198,7 @@ fn subscribers_lag_after_a_restore() {
 }
 
 #[test]
-fn after_the_loss_of_all_disks_cursors_lag_and_new_messages_do_not_block_the_restore() {
+fn after_the_loss_of_all_disks_cursors_lag_and_a_restore_keeps_new_messages() {
     Instances::run(3, Retention::default(), async |instances| {
         let web = instances.web(0).await;
         web.services.queue::<u64>("mail").push(1).await?;
@@ -212,7 +212,9 @@ fn after_the_loss_of_all_disks_cursors_lag_and_new_messages_do_not_block_the_res
         let web = instances.web(0).await;
         append_many(&web.streams).await?;
         assert_eq!(take(&mut web.streams.subscribe("room", cursor)).await, [None]);
-        web.services.backups().restore(&backup).await?;
+        let refusal = web.services.backups().restore(&backup).await.unwrap_err().to_string();
+        assert_eq!(refusal, "the store `raft-store/streams` already has data");
+        web.services.backups().replace(&backup).await?;
         assert_eq!(web.services.queue::<u64>("mail").stats().await?.ready, 1);
         Ok(())
     });

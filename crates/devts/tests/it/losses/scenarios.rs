@@ -192,7 +192,7 @@ fn joiner_beside_a_node_that_has_stepped_aside_gets_its_state_when_it_returns() 
         let tallies = script.start(1).run().of(Mailer);
         let [restarted, _, joiner] = &tallies[..] else { panic!("{tallies:?}") };
         assert!(restarted.handled >= 100, "{tallies:?}");
-        assert_eq!((joiner.handled, joiner.reported), (restarted.handled, 100), "emitter {emitter}");
+        assert_eq!((joiner.handled, joiner.reported), (restarted.handled, 0), "emitter {emitter}");
     }
 }
 

@@ -29,7 +29,7 @@ async fn visit(oracle: Shared<Oracle>, site: usize, running: Running, replica: R
     let Running { machine, process, .. } = running;
     let host = machine.machine_name();
     let kind = replica.node().kind();
-    for round in 0_u32.. {
+    for round in 0..u32::MAX {
         let was_serving = process.can_serve().is_ok();
         // A node that does not serve must not have foreign data either. Its read runs in the background of
         // the probes, so that the first moment of serving is not missed.
