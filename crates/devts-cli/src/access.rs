@@ -247,8 +247,8 @@ impl Access {
         if let JoinError::NobodyAnswered { after, .. } = error {
             return Failure::no_cluster(format!(
                 "cannot join the cluster at {}: the connection was accepted, but there was no response \
-                 within {after:?}. The process may be frozen (run `devts why` against another member), may not \
-                 have joined a cluster yet, or may not be a devts node",
+                 within {after:?}. The instance may still be waiting for the others, which its log shows. It \
+                 may be frozen too (run `devts why` against another member), or not be a devts node",
                 self.address
             ));
         }

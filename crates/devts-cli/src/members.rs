@@ -89,8 +89,7 @@ async fn warn_of_fragile_stores(guest: &Guest) {
     let mut warnings = Vec::new();
     for (kind, statuses) in stores {
         if statuses.iter().all(|status| status.voters == 0) {
-            warnings
-                .push(format!("the store `{kind}` has not been created yet; the logs of its nodes say why"));
+            warnings.push(format!("the store `{kind}` has no data yet; `devts store status` says why"));
         }
         // The nodes can differ in what they see, for example if only one knows that its disk is full.
         let reports = statuses.into_iter().filter_map(|status| status.availability);

@@ -242,7 +242,9 @@ fn backup_without_a_store_fails_for_a_map_that_has_stopped() -> Result {
     devts::sim::block_on(1, async |runtime| {
         let process = Process::new(());
         let carts = process.join(Kv::default()).name("carts").runtime(runtime).await?;
-        process.join(Kv::default()).name("likes").data("likes").await?.stop().await?;
+        let likes = KvHandle::from(process.join(Kv::default()).name("likes").data("likes").await?);
+        likes.put("ada", "tea").await?;
+        likes.node().stop().await?;
         carts.sleep(SECOND).await;
         let backups = Backups::new(&carts);
         assert_eq!(backups.take().await.err(), Some(BackupError::Down { kind: "kv#likes".into() }));

@@ -18,6 +18,8 @@ const LOG_TARGET: &str = "devts::cluster";
 /// How long `join` waits for a donor before it returns without data. Instances that restart together need a
 /// moment to meet.
 const DONOR_TIME: Duration = Duration::from_secs(1);
+/// How long donors may refuse before that is logged. At a first start, they do so until one of them is ready.
+const REFUSAL_TIME: Duration = Duration::from_secs(10);
 /// How often a node that waits for its data repeats the reason.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -35,6 +37,8 @@ pub(super) struct RecordUpkeep {
 #[derive(Debug)]
 struct Wait {
     since: Instant,
+    /// When the node last had neither a donor nor the permission to start empty.
+    blocked_at: Instant,
     /// The last reason that was logged, and when.
     reported: Option<(String, Instant)>,
     /// When the waiting callers were last checked for a timeout.
@@ -157,8 +161,12 @@ impl Driver {
             return;
         }
         self.items.push_back(Item::ReviewWait);
-        let wait =
-            self.record.wait.get_or_insert(Wait { since: now, reported: None, callers_checked_at: now });
+        let wait = self.record.wait.get_or_insert(Wait {
+            since: now,
+            blocked_at: now,
+            reported: None,
+            callers_checked_at: now,
+        });
         let interval = core.config.join_timeout / 2;
         let is_receiving = core.awaited.moved().is_some_and(|moved| core.runtime.now() < moved + interval)
             && core.awaited.get().is_some_and(|arriving| arriving.received > 0);
@@ -167,7 +175,13 @@ impl Driver {
             let woken = core.outbox().expire_callers_without_data();
             woken.wake();
         }
-        let Some(reason) = core.why_waiting().filter(|_| now >= wait.since + DONOR_TIME) else { return };
+        let due_at = if core.founding.is_waiting() {
+            wait.blocked_at = now;
+            wait.since + DONOR_TIME
+        } else {
+            wait.blocked_at + REFUSAL_TIME
+        };
+        let Some(reason) = core.why_waiting().filter(|_| now >= due_at) else { return };
         let is_known = |(known, at): &(String, Instant)| *known == reason && now < *at + REPORT_INTERVAL;
         if !wait.reported.as_ref().is_some_and(is_known) {
             core.log_line(Level::Warn, LOG_TARGET, format_args!("`{}` is waiting: {reason}", core.kind));

@@ -303,8 +303,9 @@ impl Server {
         } else if self.knows_backup() {
             "the store is being restored, and not all of its nodes have been replaced yet"
         } else {
-            "the existing store has no quorum, so this node cannot join it yet. If most of its disks are \
-             lost, run `devts store recover`"
+            "the existing store has no quorum, so this node cannot join it yet. If this instance had data, \
+             restart it with its volume. Only if most disks are lost for good, run `devts store recover` with the \
+             address of an instance"
         };
         Some(reason.into())
     }

@@ -207,7 +207,8 @@ fn only_node_in_memory_reports_its_lost_state_after_a_restart_with_a_fixed_id() 
 fn joiner_does_not_hide_what_its_donor_has_missed() {
     let slots = [in_memory(Shop), in_memory(Shop), on_disk(Mailer), on_disk(Mailer)];
     let script = Script::new(slots, 3).emit(0, 10).stop(2).release([0, 1]).emit(0, 100).release([0, 1]);
-    let outcome = script.hours(30).start(2).start(3).run();
+    let Script(plan) = script.hours(30).start(2).start(3);
+    let outcome = Script(Plan { seed: 2, ..plan }).run();
     assert_eq!(outcome.of(Mailer), [tally(10, 100), tally(10, 100)]);
 }
 
