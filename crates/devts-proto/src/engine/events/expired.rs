@@ -140,7 +140,21 @@ impl EventDelivery {
                 self.skip_as_gap(env, origin, known + 1, last);
                 // Without an age, peers would learn of the origin as one that has just departed.
                 self.record_departed(env, origin);
+                self.repeat_expired(env);
             }
+        }
+    }
+
+    /// A replica may have taken this node's state before this node knew what it had missed. It needs those
+    /// events too, but only a position from a donor tells it so.
+    fn repeat_expired(&self, env: &mut Env) {
+        let Env { links, members, .. } = env;
+        let is_replica =
+            |peer: Life| members.alive(peer.node).is_some_and(|peer| peer.kind == members.me().kind);
+        for link in
+            links.values_mut().filter(|link| self.takes_states && link.active_peer().is_some_and(is_replica))
+        {
+            link.flow.sent_expired = false;
         }
     }
 

@@ -202,14 +202,17 @@ fn only_node_in_memory_reports_its_lost_state_after_a_restart_with_a_fixed_id() 
     assert_eq!(script.release([1]).run().of(Mailer), [tally(100, 0), tally(0, 100)]);
 }
 
-/// The joiner restores the snapshot before the returning node has learned what it has missed.
+/// The joiner restores the snapshot before the returning node has learned what it has missed. With some
+/// random seeds, that node is also its sponsor, so its baseline does not show those events either.
 #[test]
 fn joiner_does_not_hide_what_its_donor_has_missed() {
-    let slots = [in_memory(Shop), in_memory(Shop), on_disk(Mailer), on_disk(Mailer)];
-    let script = Script::new(slots, 3).emit(0, 10).stop(2).release([0, 1]).emit(0, 100).release([0, 1]);
-    let Script(plan) = script.hours(30).start(2).start(3);
-    let outcome = Script(Plan { seed: 2, ..plan }).run();
-    assert_eq!(outcome.of(Mailer), [tally(10, 100), tally(10, 100)]);
+    for seed in 1..=8 {
+        let slots = [in_memory(Shop), in_memory(Shop), on_disk(Mailer), on_disk(Mailer)];
+        let script = Script::new(slots, 3).emit(0, 10).stop(2).release([0, 1]).emit(0, 100).release([0, 1]);
+        let Script(plan) = script.hours(30).start(2).start(3);
+        let outcome = Script(Plan { seed, ..plan }).run();
+        assert_eq!(outcome.of(Mailer), [tally(10, 100), tally(10, 100)], "seed {seed}");
+    }
 }
 
 #[test]
