@@ -94,16 +94,25 @@ fn print(done: &Initialized) -> Result<(), Failure> {
     let cluster = done.id.map_or("the cluster".into(), |id| format!("the cluster {id}"));
     match done.is_new {
         true => line(format!("created {cluster}"))?,
-        false if done.created.is_empty() => line(format!("{cluster} already exists"))?,
+        false if done.created.is_empty() && done.resumed.is_empty() => {
+            line(format!("{cluster} already exists"))?
+        }
         false => {}
     }
-    if !done.created.is_empty() {
-        line(format!("created {}", list(&done.created)))?;
-    }
-    if done.existing.is_empty() { Ok(()) } else { line(format!("unchanged: {}", list(&done.existing))) }
+    let groups = [("created", &done.created), ("resumed", &done.resumed), ("unchanged:", &done.existing)];
+    let mut groups = groups.into_iter().filter(|(_, kinds)| !kinds.is_empty());
+    groups.try_for_each(|(label, kinds)| line(format!("{label} {}", list(kinds))))
 }
 
-fn print_json(Initialized { id, is_new, created, existing, waiting }: &Initialized) -> Result<(), Failure> {
-    let id = id.map(|id| id.to_string());
-    json(&json!({ "id": id, "is_new": is_new, "created": created, "existing": existing, "waiting": waiting }))
+fn print_json(
+    Initialized { id, is_new, created, resumed, existing, waiting }: &Initialized,
+) -> Result<(), Failure> {
+    json(&json!({
+        "id": id.map(|id| id.to_string()),
+        "is_new": is_new,
+        "created": created,
+        "resumed": resumed,
+        "existing": existing,
+        "waiting": waiting,
+    }))
 }

@@ -5,6 +5,7 @@ use crate::backup::{backups, explain};
 use crate::failure::Failure;
 use crate::files;
 use crate::output::{json, line, note};
+use devts::__private::founding::{self, IdState};
 use devts::rt::PacedWriter;
 use devts_nodes::backup::{Backup, RestoredMap};
 use futures_util::future::{Either, select};
@@ -92,6 +93,7 @@ impl Restore {
             Input::Memory(content) => Backup::from_bytes(content),
         };
         let backup = &checked.map_err(|error| self.cannot_read(error))?;
+        let had_id = founding::record(guest).id.state != IdState::Draft;
         let restore = async {
             if self.replace { backups.replace(backup).await } else { backups.restore(backup).await }
         };
@@ -102,6 +104,10 @@ impl Restore {
                 restored.map_err(|error| explain(error).context("cannot restore the backup"))
             }
         }?;
+        let id = founding::record(guest).id;
+        if !had_id && id.state == IdState::Created {
+            note(format!("created the cluster {id}"));
+        }
         for omitted in backup.omitted() {
             note(format!("the backup omits {}: {}", omitted.kind, omitted.reason));
         }

@@ -33,6 +33,8 @@ pub struct Initialized {
     pub is_new: bool,
     /// The kinds that this call has created.
     pub created: Vec<String>,
+    /// The kinds that were retired or half restored, and serve their data again.
+    pub resumed: Vec<String>,
     /// The other kinds that have data.
     pub existing: Vec<String>,
     /// The kinds that still have no data, each with the reason.
@@ -106,6 +108,7 @@ impl Init {
         if let Some(instance) = self.import_from {
             requested.extend(self.choose_import(node, &nodes, instance).await?);
         }
+        let resumed = &requested - &blank_kinds(&nodes);
         let first_kinds = &requested | &blank_kinds(&nodes);
         let is_new = founding::change(node, member, true, &as_requested(&first_kinds)).await?;
         if is_new {
@@ -113,7 +116,9 @@ impl Init {
         } else if !founding::change(node, member, false, &as_requested(&requested)).await? {
             return Err(Error::msg(CREATION_REFUSED));
         }
-        self.await_founding(node, is_new, requested).await
+        let mut done = self.await_founding(node, is_new, requested).await?;
+        done.resumed = done.created.extract_if(.., |kind| resumed.contains(kind)).collect();
+        Ok(done)
     }
 
     fn listed_kinds_without_data(&self, node: &Cluster, nodes: &[Surveyed]) -> Result<BTreeSet<String>> {
@@ -167,7 +172,7 @@ impl Init {
         Ok(chosen)
     }
 
-    /// Waits until the requested kinds have data, and the members have saved that. In a new cluster, this
+    /// Waits until all requested kinds have data, and the members have saved that. In a new cluster, this
     /// also requests the kinds of the nodes that join meanwhile.
     async fn await_founding(
         &self,
@@ -192,7 +197,10 @@ impl Init {
             }
             let is_founded = |kind: &String| record.state_of(kind) == Some(KindState::Founded);
             let is_settled = |node: &Surveyed| node.is_saved && node.holding != Holding::Unknown;
-            let has_data = blank_kinds(&nodes).is_disjoint(&requested); // the survey is older than the record
+            // The survey is older than the record, and another command may have requested further kinds.
+            let may_start = |node: &&Surveyed| node.holding == Holding::Blank && node.obstacle.is_none();
+            let starting = nodes.iter().filter(may_start).map(|node| node.member.kind.clone()).collect();
+            let has_data = blank_kinds(&nodes).is_disjoint(&(&requested | &starting));
             let is_done = has_data && requested.iter().all(is_founded) && nodes.iter().all(is_settled);
             if node.now() >= deadline.max(quiet_at) || (is_done && node.now() >= quiet_at) {
                 return Ok(describe(node, &nodes, is_new, &requested));
@@ -220,7 +228,7 @@ fn describe(node: &Cluster, nodes: &[Surveyed], is_new: bool, requested: &BTreeS
     let waiting = blank_kinds(nodes).into_iter().chain(unfounded.cloned());
     let waiting = BTreeMap::from_iter(waiting.map(|kind| (kind.clone(), reason(&kind))));
     let with_data = record.kinds_with_data().filter(|kind| !waiting.contains_key(*kind)).map(String::from);
-    let (created, existing) = with_data.partition(|kind| requested.contains(kind));
+    let (created, existing) = with_data.partition(|kind| is_new || requested.contains(kind));
     let id = Some(record.id).filter(|id| id.state != IdState::Draft);
-    Initialized { id, is_new, created, existing, waiting }
+    Initialized { id, is_new, created, resumed: Vec::new(), existing, waiting }
 }

@@ -104,7 +104,7 @@ fn init_changes_nothing_on_a_cluster_that_exists() {
     assert!(has_greeting(&member));
     let report: serde_json::Value = serde_json::from_str(&deployment.init(&member, &["--json"]).1).unwrap();
     let expected = serde_json::json!({
-        "id": id, "is_new": false, "created": [], "existing": ["raft-store"], "waiting": {}
+        "id": id, "is_new": false, "created": [], "resumed": [], "existing": ["raft-store"], "waiting": {}
     });
     assert_eq!(report, expected);
 }

@@ -49,8 +49,12 @@ impl Backups {
             let record = founding::record(&self.cluster);
             if record.state_of(kind).is_none() {
                 let kinds = Vec::from_iter(record.kinds_with_data()).join(", ");
-                let why =
-                    format!("the cluster has had no data of the kind `{kind}`. It has these kinds: {kinds}");
+                let why = match record.exists() {
+                    true => format!(
+                        "the cluster has had no data of the kind `{kind}`. It has these kinds: {kinds}"
+                    ),
+                    false => "the cluster has not been created, or its data is missing".into(),
+                };
                 return Err(BackupError::Refused { why });
             }
             let (nodes, errors) = founding::survey(&self.cluster, |member| member.kind == kind).await;
@@ -69,6 +73,15 @@ impl Backups {
 
     pub(super) fn has_recorded_data(&self, kind: &str) -> bool {
         founding::record(&self.cluster).kinds_with_data().any(|recorded| recorded == kind)
+    }
+
+    /// Replaces the error of a kind that could not be read with the reason why its nodes wait for their data.
+    pub(super) async fn explain_missing_data(&self, error: BackupError) -> BackupError {
+        let (BackupError::Down { kind } | BackupError::Request { kind, .. }) = &error else { return error };
+        let (nodes, errors) = founding::survey(&self.cluster, |member| member.kind == *kind).await;
+        let is_missing = errors.is_empty() && !blank_kinds(&nodes).is_empty();
+        let obstacle = nodes.into_iter().find_map(|node| node.obstacle).filter(|_| is_missing);
+        obstacle.map_or(error, |why| BackupError::Refused { why })
     }
 
     /// Fails if a selected kind has only a part of a backup, and must not take that backup's place.

@@ -97,36 +97,43 @@ impl Backups {
         file: Option<Box<dyn File>>,
     ) -> ErasedFuture<'_, Result<Backup, BackupError>> {
         ErasedFuture::new(async move {
-            let check_restores = || if is_stale { Ok(()) } else { self.refuse_incomplete_restore() };
-            check_restores()?;
-            let Selection { included, others, mut omitted } = self.select_kinds();
-            let selected = BTreeSet::from_iter(included.iter().chain(&others).cloned());
-            let mut states = Vec::new();
-            for kind in others {
-                let taken = self.take_state(&kind, is_stale).await?;
-                omitted.extend(taken.omission.map(|reason| (kind.clone(), reason)));
-                states.extend(taken.saved.map(|saved| (kind, saved)));
+            match self.read_kinds(is_stale, file).await {
+                Err(error) => Err(self.explain_missing_data(error).await),
+                backup => backup,
             }
-            omitted.sort();
-            if included.is_empty() && states.is_empty() {
-                return Err(BackupError::NoNodes);
-            }
-            let mut writer = self.with_file(move || ArchiveWriter::new(file)).await?;
-            for kind in included {
-                writer = if Section::is_map_kind(&kind) {
-                    self.add_map(writer, kind).await?
-                } else {
-                    let source = self.choose_source(&kind, is_stale).await?;
-                    self.add_store(writer, kind, source, is_stale).await?
-                };
-            }
-            for (kind, saved) in states {
-                writer = self.with_file(move || writer.add_state(kind, &saved).map(|()| writer)).await?;
-            }
-            check_restores()?;
-            self.refuse_late_kinds(&selected)?;
-            Ok(Backup::read(self.with_file(move || writer.finish(omitted)).await?))
         })
+    }
+
+    async fn read_kinds(&self, is_stale: bool, file: Option<Box<dyn File>>) -> Result<Backup, BackupError> {
+        let check_restores = || if is_stale { Ok(()) } else { self.refuse_incomplete_restore() };
+        check_restores()?;
+        let Selection { included, others, mut omitted } = self.select_kinds();
+        let selected = BTreeSet::from_iter(included.iter().chain(&others).cloned());
+        let mut states = Vec::new();
+        for kind in others {
+            let taken = self.take_state(&kind, is_stale).await?;
+            omitted.extend(taken.omission.map(|reason| (kind.clone(), reason)));
+            states.extend(taken.saved.map(|saved| (kind, saved)));
+        }
+        omitted.sort();
+        if included.is_empty() && states.is_empty() {
+            return Err(BackupError::NoNodes);
+        }
+        let mut writer = self.with_file(move || ArchiveWriter::new(file)).await?;
+        for kind in included {
+            writer = if Section::is_map_kind(&kind) {
+                self.add_map(writer, kind).await?
+            } else {
+                let source = self.choose_source(&kind, is_stale).await?;
+                self.add_store(writer, kind, source, is_stale).await?
+            };
+        }
+        for (kind, saved) in states {
+            writer = self.with_file(move || writer.add_state(kind, &saved).map(|()| writer)).await?;
+        }
+        check_restores()?;
+        self.refuse_late_kinds(&selected)?;
+        Ok(Backup::read(self.with_file(move || writer.finish(omitted)).await?))
     }
 
     fn select_kinds(&self) -> Selection {

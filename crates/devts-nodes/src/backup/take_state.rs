@@ -54,8 +54,8 @@ impl Backups {
         Ok(TakenState { saved: Some(saved), omission })
     }
 
-    /// Returns the address of a node of this kind that `source` remembers, and at which none is running. Without
-    /// such a node, the cluster has lost the events of a gap, and a backup has all that is left.
+    /// Returns an address at which `source` remembers a node of this kind, and none is running. Without such
+    /// a node, the cluster has lost the events of a gap, and a backup has all that is left.
     async fn absent_replica(&self, kind: &str, source: NodeId) -> Result<Option<SocketAddr>, BackupError> {
         let known = self.cluster.nodes_of(source).await.map_err(BackupError::request(kind))?;
         let (running, absent): (Vec<_>, Vec<_>) =

@@ -1,6 +1,6 @@
 //! Errors from opening a data directory.
 
-use super::names::{COPY, TAKE_OVER};
+use super::names::{COPY, RECORD, TAKE_OVER};
 use devts_rt::is_full;
 use std::error::Error as StdError;
 use std::fmt;
@@ -65,6 +65,8 @@ pub enum DataError {
         /// The address of the running node.
         address: SocketAddr,
     },
+    /// The data has no file `devts.cluster`, although its cluster has never had data without that file.
+    NoRecord,
 }
 
 /// The part of a directory's identity that does not match the node. See [`DataError::Other`].
@@ -158,6 +160,12 @@ impl fmt::Display for DataError {
                 "the directory is a copy: the node at {address} was running with the node id that is stored here. \
                  To add a node, start it with an empty directory. To move a node, stop the original first, and \
                  then copy its directory. If this is the original, stop that node, and delete the file `{COPY}` here"
+            ),
+            DataError::NoRecord => write!(
+                f,
+                "the file `{RECORD}` is missing, so the data may be from another cluster: check the seed \
+                 addresses and the volume. Only if that file was lost, create an empty file `{TAKE_OVER}` in the \
+                 directory"
             ),
             DataError::Mixed { file, other } => {
                 write!(

@@ -228,11 +228,12 @@ pub(super) fn locate_state(number: u64, file: &dyn File) -> Option<(Header, Rang
 /// Checks that a header matches the expected owner.
 pub(super) fn check(found: &Header, owner: &Owner) -> Result<(), DataError> {
     let other = |what, found: String, own: String| Err(DataError::Other { what, found, own });
-    if found.cluster != owner.cluster {
-        return other(Belongs::Cluster, format!("{:?}", found.cluster), format!("{:?}", owner.cluster));
-    }
+    // The kind comes first, because the journal of a store has no cluster name.
     if found.kind != owner.kind {
         return other(Belongs::Kind, format!("{:?}", found.kind), format!("{:?}", owner.kind));
+    }
+    if found.cluster != owner.cluster {
+        return other(Belongs::Cluster, format!("{:?}", found.cluster), format!("{:?}", owner.cluster));
     }
     match owner.node.filter(|node| *node != found.identity.node) {
         Some(node) => other(Belongs::Node, found.identity.node.to_string(), node.to_string()),

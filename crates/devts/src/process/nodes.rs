@@ -51,6 +51,7 @@ impl Process {
         self.warn_if_kind_repeats(&options.kind);
         options.port = Some(self.0.port.clone());
         options.unjoined = self.0.unjoined.clone();
+        options.process_data = lock(&self.0.state).settings.data.clone();
         let inherited = lock(&self.0.state).inherited.clone();
         let address = self.0.port.endpoint().map(|endpoint| endpoint.address);
         let core = match inherited.zip(address) {

@@ -149,7 +149,6 @@ impl Settings {
     /// Fills in the options of the first node that its builder has left unset.
     pub(super) fn apply(&self, options: &mut Options) -> Result<(), JoinError> {
         self.apply_access(options);
-        options.process_data.clone_from(&self.data);
         let has_expect = options.config.engine.expect != 0 || options.expect.or(self.expect).is_some();
         if options.config.engine.expect == 0 {
             options.expect = options.expect.or(self.expect).or(self.runs_alone().then_some(1));

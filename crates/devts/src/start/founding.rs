@@ -1,7 +1,7 @@
 //! Reads a starting node's cluster record, and derives from its options whether it may start empty.
 
 use super::options::Options;
-use crate::data::{RecordFile, Recovered};
+use crate::data::{DataError, RecordFile, Recovered};
 use crate::message::record::Holding;
 use crate::node_core::founding::{Founding, FoundingSettings};
 use crate::node_core::join_error::JoinError;
@@ -10,7 +10,7 @@ use crate::sync::on_disk;
 use crate::text::address::is_loopback;
 use crate::text::shell::quote;
 use devts_proto::claim::GUEST;
-use devts_proto::cluster_record::{ClusterRecord, KindState};
+use devts_proto::cluster_record::{ClusterRecord, IdState, KindState};
 use devts_proto::engine::Engine;
 use devts_rt::{Disk, Runtime};
 use std::path::Path;
@@ -32,16 +32,22 @@ pub(super) async fn prepare(
         }
         (None, None) => (Holding::Nothing, RecordFile::default()),
     };
+    let is_first_node = options.founding.is_none();
+    let is_unmarked = holding == Holding::Data && file.predates_ids();
     if let Some(directory) = options.process_data.clone()
-        && holding != Holding::Data
-        && !file.latest().exists()
+        && (is_unmarked || (is_first_node && !file.latest().exists()))
     {
         let for_reading = runtime.clone();
         let found = on_disk(runtime.clone(), move || record_of_instance(&*for_reading, &directory)).await;
-        file.set_latest(found.unwrap_or_default());
+        let found = found.unwrap_or_default();
+        if is_unmarked && found.id.state == IdState::Created {
+            let directory = options.data.clone().unwrap_or_default();
+            return Err(JoinError::Data { directory, source: DataError::NoRecord });
+        }
+        file.set_latest(found);
     }
     let mut settings = options.founding.clone().unwrap_or_else(|| settings_of_process(&**runtime, options));
-    settings.is_first_node = options.founding.is_none();
+    settings.is_first_node = is_first_node;
     if let Some(is_allowed) = options.bootstrap {
         settings.creates_cluster = is_allowed;
         settings.forbids_new_kind = !is_allowed;
@@ -55,7 +61,7 @@ async fn read_record(runtime: &Arc<dyn Runtime>, directory: Arc<dyn Disk>) -> Re
     read.map_err(|source| JoinError::Data { directory: path, source })
 }
 
-/// Merges the records in the subdirectories of a process's data directory, unless they belong to different
+/// Merges the records in a process's data directory and its subdirectories, unless they belong to different
 /// clusters. This blocks.
 ///
 /// A first node without a record could otherwise create or join another cluster than that of the later nodes.
@@ -63,8 +69,9 @@ async fn read_record(runtime: &Arc<dyn Runtime>, directory: Arc<dyn Disk>) -> Re
 fn record_of_instance(runtime: &dyn Runtime, directory: &Path) -> Option<ClusterRecord> {
     let open = |path: &Path| runtime.has_directory(path).then(|| runtime.disk(path).ok()).flatten();
     let mut merged = ClusterRecord::default();
-    for name in open(directory)?.list().ok()? {
-        let Some(Ok(file)) = open(&directory.join(name)).map(|disk| RecordFile::read(&*disk)) else {
+    let entries = open(directory)?.list().ok()?.into_iter().map(|name| directory.join(name));
+    for path in entries.chain([directory.into()]) {
+        let Some(Ok(file)) = open(&path).map(|disk| RecordFile::read(&*disk)) else {
             continue;
         };
         let record = file.latest();

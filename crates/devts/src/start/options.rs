@@ -46,7 +46,7 @@ pub(crate) struct Options {
     pub(crate) bootstrap: Option<bool>,
     /// What a later node inherits in this respect from the first node of its `Process`.
     pub(crate) founding: Option<FoundingSettings>,
-    /// The data directory of the process, if this is its first node.
+    /// The data directory of the node's process.
     pub(crate) process_data: Option<PathBuf>,
     pub(crate) start_alone: Option<bool>,
     pub(crate) vote: Option<bool>,

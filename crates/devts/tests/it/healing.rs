@@ -52,7 +52,7 @@ fn config() -> Config {
     with_day(100 * SECOND)
 }
 
-/// Creates three nodes. The first node loses its disk after its first start, and then `starts_empty` or waits.
+/// Creates three nodes. The first loses its disk after its first start, and then `starts_empty` or waits.
 fn nodes(world: &World, seeds: &'static [&str], starts_empty: bool) -> SimCluster<Notes> {
     SimCluster::new(world, 3, move |place| {
         let disk = if place.node() == 0 && place.start() > 1 { "new" } else { "notes" };

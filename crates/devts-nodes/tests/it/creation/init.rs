@@ -7,7 +7,7 @@ use devts::errors::{EmitError, TurnError};
 use devts::{Context, Error, Node, Result};
 use devts_fixtures::{SECOND, error_chain, finish_within, timeout};
 use devts_nodes::KvError;
-use futures_util::future::{join, join_all};
+use futures_util::future::{join, join_all, try_join_all};
 
 #[test]
 fn init_creates_and_reports_the_kinds_and_a_second_one_changes_nothing() {
@@ -130,5 +130,32 @@ fn joined_hook_that_fails_after_the_wait_stops_the_node_with_its_error() {
         let error = error_chain(stopped.unwrap_err());
         assert!(error.contains("the license has expired"), "{error}");
         assert!(process.can_serve().is_err());
+    });
+}
+
+#[test]
+fn concurrent_commands_all_wait_for_the_first_start() {
+    with_site(3, async |site| {
+        site.restart().await;
+        let guests = [site.guest().await, site.guest().await, site.guest().await];
+        let reports = try_join_all(guests.iter().map(|guest| guest.init(&[]))).await.unwrap();
+        assert!(reports.iter().all(|report| report.waiting.is_empty()), "{reports:?}");
+        assert_eq!(reports.iter().filter(|report| report.is_new).count(), 1);
+    });
+}
+
+#[test]
+fn kind_that_starts_during_the_first_init_is_reported_as_created() {
+    with_site(1, async |site| {
+        site.configure(|settings| settings.kinds.truncate(1));
+        site.restart().await;
+        let process = site.instances[0].running().unwrap().process;
+        let later_node = async {
+            site.world.sleep(SECOND / 2).await;
+            Replica::join(&process, STORE, None).await.unwrap()
+        };
+        let guest = site.guest().await;
+        let (report, _) = join(guest.init(&[]), later_node).await;
+        assert_eq!(report.unwrap().created, [MAP, STORE]);
     });
 }

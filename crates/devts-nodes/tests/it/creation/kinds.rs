@@ -20,6 +20,8 @@ fn kind_that_has_lost_its_sole_disk_needs_a_request_and_keeps_the_id() {
             site.restart().await;
             let command = format!("`devts init {}:4000 --kind {kind}`", instance.machine.ip());
             site.assert_waiting(&command).await;
+            let refusal = site.guest().await.backups().take().await.unwrap_err().to_string();
+            assert!(refusal.contains(&command), "{refusal}");
 
             let plain = site.guest().await.init(&[]).await.unwrap();
             assert!(
@@ -128,7 +130,7 @@ fn retired_node_with_data_does_not_serve_until_it_is_requested() {
             site.restart().await;
             site.assert_waiting(&format!("`{kind}` has been retired")).await;
 
-            site.guest().await.init(&[kind]).await.unwrap();
+            assert_eq!(site.guest().await.init(&[kind]).await.unwrap().resumed, [kind]);
             site.until_serving().await;
             site.assert_keys(kind, [1]).await;
             assert_eq!(site.guest().await.backups().take().await.unwrap().parts().len(), 3);

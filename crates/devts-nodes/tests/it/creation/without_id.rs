@@ -132,3 +132,28 @@ fn created_cluster_takes_data_over_on_request() {
         assert!(count_keys(stranger).await > 1);
     });
 }
+
+#[test]
+fn lost_record_is_named_and_gets_no_second_id() {
+    for kind in BASE_KINDS {
+        with_site(1, async |site| {
+            let id = site.create().await;
+            let instance = &site.instances[0];
+            instance.kill();
+            instance.machine.disk().remove(&format!("data/{kind}/devts.cluster")).unwrap();
+            instance.start();
+            site.world.sleep(5 * SECOND).await;
+            let failure = instance.failure().unwrap_or_default();
+            assert!(
+                failure.contains("`devts.cluster` is missing") && failure.contains(kind),
+                "{kind}: {failure}"
+            );
+
+            instance.machine.disk().open(&format!("data/{kind}/take-over")).unwrap();
+            site.restart().await;
+            site.until_serving().await;
+            assert_eq!(site.id(), id);
+            site.assert_keys(kind, [1]).await;
+        });
+    }
+}

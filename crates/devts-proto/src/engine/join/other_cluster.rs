@@ -79,8 +79,9 @@ fn explain_mismatch(env: &Env, other: &str) -> String {
     match RequiredCredential::named_in(other) {
         Some(_) => format!("it belongs to {other}"),
         None if other.starts_with(OTHER_ID) => format!(
-            "it belongs to {other}, and this node to the cluster with the id {}. Correct the seed addresses. To \
-             move this instance to that cluster instead, start it with an empty data directory",
+            "it belongs to {other}, and this node to the cluster with the id {}. Correct the seed addresses. If \
+             they are right, one of the two clusters was created later, and may be missing the data of the other. \
+             Keep both until you know which has the data, and then empty the directories of the other",
             env.cluster.record.id
         ),
         None => format!("it belongs to {other}, and this node to {}", describe_own_cluster(env)),

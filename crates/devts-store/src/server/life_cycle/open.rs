@@ -233,11 +233,7 @@ impl Opened {
 
 /// Explains why a replica without a cluster id is refused by a cluster that has always had one.
 pub(super) fn foreign_data(Directory { path, .. }: &Directory) -> String {
-    format!(
-        "data in {}: it is from before this cluster was created, so it belongs to another one. Correct the \
-         seed addresses. To move this instance to this cluster instead, start it with an empty data directory",
-        path.display()
-    )
+    format!("data in {}: {}", path.display(), DataError::NoRecord)
 }
 
 /// Adds advice to a storage error. An empty directory is better than a copy, which would be missing votes and
