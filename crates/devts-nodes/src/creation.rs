@@ -137,8 +137,8 @@ impl Init {
         Ok(self.kinds.iter().filter(is_needed).cloned().collect())
     }
 
-    /// Returns the stores that have accepted the choice, except those whose data is merely missing. An earlier
-    /// choice is revoked first.
+    /// Returns the stores that have accepted the choice, except those whose data is merely missing. An
+    /// earlier choice is revoked first.
     async fn choose_import(
         &self,
         node: &Cluster,

@@ -10,8 +10,8 @@ impl Node for Catalog {}
 
 /// Joins the cluster, unless its instances have another number of shards.
 pub(crate) async fn join(process: &Process, count: usize) -> Result<NodeHandle<Catalog>> {
-    // This directory also gets the cluster record. Otherwise only the shards would have it, and instances that
-    // all list other shards than before would look like a cluster that `devts init` has yet to create.
+    // This directory also gets the cluster record. Otherwise only the shards would have it, and instances
+    // that all list other shards than before would look like a cluster that `devts init` has yet to create.
     let catalog = process.join(Catalog).info(&count).keep_id(process.path("id")?).await?;
     check_count(&catalog, count)?;
     Ok(catalog)

@@ -21,7 +21,8 @@ impl Shard {
     pub(crate) async fn join(process: &Process, name: &str) -> devts::Result<Shard> {
         let tables = Tables::open(process.disk(format!("{name}/redb"))?)?;
         let store = Store::on(process.disk(format!("{name}/raft"))?).disk_machine(tables.clone());
-        // Otherwise a shard that the cluster has never had, as after a change of `SHARD_COUNT`, would start empty.
+        // Otherwise a shard that the cluster has never had, as after a change of `SHARD_COUNT`, would start
+        // empty.
         let store = process.join(store).name(name).bootstrap(false).await?;
         Ok(Shard { store: store.into(), tables })
     }

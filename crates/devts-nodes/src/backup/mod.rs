@@ -1,10 +1,10 @@
 //! Backs up and restores the data of a cluster, and recovers a store that has lost its quorum.
 //!
 //! [`Backups`] does what the commands `devts backup`, `devts restore`, `devts retire`,
-//! `devts store recover` and `devts store reinstate` do. A backup covers the maps of the [`Kv`](crate::Kv) nodes, which include the
-//! sessions and the named maps, and every [`Store`](crate::store::Store) with its map, leases and state
-//! machine, such as the job queues. It also covers the state of each of your own nodes that has a
-//! [data directory](devts::Builder::data).
+//! `devts store recover` and `devts store reinstate` do. A backup covers the maps of the [`Kv`](crate::Kv)
+//! nodes, which include the sessions and the named maps, and every [`Store`](crate::store::Store) with its
+//! map, leases and state machine, such as the job queues. It also covers the state of each of your own nodes
+//! that has a [data directory](devts::Builder::data).
 //!
 //! # Restoring a store from its directory
 //!
@@ -72,9 +72,9 @@
 //! # Backing up your own nodes
 //!
 //! The state comes from the replica that is missing the fewest events. It includes the events that the
-//! responding replicas emitted before the command, unless you pass `--stale`. If even the best replica has gaps, or has
-//! dropped fields that it could not read, the command fails. With `--stale` or `--via` it succeeds with the warning
-//! `INCOMPLETE`, which is also logged and kept in the file.
+//! responding replicas emitted before the command, unless you pass `--stale`. If even the best replica has
+//! gaps, or has dropped fields that it could not read, the command fails. With `--stale` or `--via` it
+//! succeeds with the warning `INCOMPLETE`, which is also logged and kept in the file.
 //!
 //! # Restoring your own nodes
 //!

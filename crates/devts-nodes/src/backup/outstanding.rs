@@ -2,8 +2,8 @@
 
 use super::client::Backups;
 
-/// The parts of a restore that has begun to change the cluster. The report is made on drop, so that it covers a
-/// cancelled restore as well as a failed one.
+/// The parts of a restore that has begun to change the cluster. The report is made on drop, so that it covers
+/// a cancelled restore as well as a failed one.
 pub(super) struct Outstanding<'a> {
     client: &'a Backups,
     /// In the order in which they are restored.

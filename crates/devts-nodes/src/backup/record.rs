@@ -1,5 +1,5 @@
-//! How backups use the cluster record: what a backup needs, retiring a kind, and restoring into nodes that wait
-//! for their data.
+//! How backups use the cluster record: what a backup needs, retiring a kind, and restoring into nodes that
+//! wait for their data.
 
 use super::client::{Backups, POLL, is_map_or_store};
 use super::error::BackupError;
@@ -29,8 +29,8 @@ pub(super) fn no_directory(kind: &str) -> BackupError {
 }
 
 impl Backups {
-    /// Removes a kind from the cluster, so that backups no longer fail without it. Call it after a release has
-    /// removed a store, a map or a persistent node.
+    /// Removes a kind from the cluster, so that backups no longer fail without it. Call it after a release
+    /// has removed a store, a map or a persistent node.
     ///
     /// No files are deleted. A node of this kind that returns with its data does not serve, until
     /// `devts init --kind` revokes the retirement.
@@ -95,8 +95,8 @@ impl Backups {
         Err(BackupError::Refused { why })
     }
 
-    /// Fails if the record has got a kind that the backup needs since it has `selected` its kinds. Members that
-    /// were starting may have had only a part of the record then.
+    /// Fails if the record has got a kind that the backup needs since it has `selected` its kinds. Members
+    /// that were starting may have had only a part of the record then.
     pub(super) fn refuse_late_kinds(&self, selected: &BTreeSet<String>) -> Result<(), BackupError> {
         let record = founding::record(&self.cluster);
         let is_late = |kind: &&str| self.includes(kind) && !selected.contains(*kind);
@@ -104,8 +104,8 @@ impl Backups {
         Err(BackupError::Refused { why: format!("`{kind}` has joined during the backup: repeat it") })
     }
 
-    /// Returns a ready replica of a map. One without a data directory starts empty whenever it finds no peer, so
-    /// it cannot stand for the data that the cluster has recorded.
+    /// Returns a ready replica of a map. One without a data directory starts empty whenever it finds no peer,
+    /// so it cannot stand for the data that the cluster has recorded.
     pub(super) async fn source_of_map(&self, kind: &str) -> Result<NodeId, BackupError> {
         let preferred = self.ready_replica(kind).await?;
         if !self.has_recorded_data(kind) {
@@ -120,8 +120,9 @@ impl Backups {
         persistent.map(|node| node.member.id).ok_or_else(|| no_directory(kind))
     }
 
-    /// Returns the maps and the states among the `selected` kinds whose nodes wait for their data. Those nodes
-    /// cannot check a backup until they are admitted. A store needs no permission to start from a backup.
+    /// Returns the maps and the states among the `selected` kinds whose nodes wait for their data. Those
+    /// nodes cannot check a backup until they are admitted. A store needs no permission to start from a
+    /// backup.
     pub(super) async fn waiting_kinds(&self, selected: &[String]) -> Result<BTreeSet<String>, BackupError> {
         if blank_kinds(&founding::survey(&self.cluster, |_| true).await.0).is_empty() {
             return Ok(BTreeSet::new());
@@ -133,9 +134,9 @@ impl Backups {
         Ok(blank_kinds(&nodes.map_err(|why| BackupError::Refused { why })?))
     }
 
-    /// Returns the change that lets the waiting nodes of the `selected` kinds take a backup. On empty instances,
-    /// it creates the cluster, with all kinds that the backup names, so that none of them starts empty as a new
-    /// kind.
+    /// Returns the change that lets the waiting nodes of the `selected` kinds take a backup. On empty
+    /// instances, it creates the cluster, with all kinds that the backup names, so that none of them starts
+    /// empty as a new kind.
     pub(super) async fn plan_admission(
         &self,
         backup: &Backup,

@@ -132,8 +132,8 @@ impl Backups {
     ///
     /// All parts are checked before the first one is changed. So the call changes nothing if nodes that the
     /// backup needs are not running or cannot read it, if a map would exceed its limits, or if a volume has
-    /// no space for the copies of the stores. Only a map or a node that waits for its data has to start before
-    /// it can check its part, and then does not serve until a restore has completed.
+    /// no space for the copies of the stores. Only a map or a node that waits for its data has to start
+    /// before it can check its part, and then does not serve until a restore has completed.
     ///
     /// A call that fails or is dropped after its first change logs `the restore is incomplete` with the parts
     /// that are left, and passes that line to [`on_progress`](Backups::on_progress). Fix the cause, and
@@ -226,7 +226,8 @@ impl Backups {
     }
 
     /// Fails unless the nodes of all parts are running, accept the states and the maps, and have no data that
-    /// the restore must not discard. Returns the installation of each state. The `waiting` kinds are left out.
+    /// the restore must not discard. Returns the installation of each state. The `waiting` kinds are left
+    /// out.
     async fn check_cluster(
         &self,
         states: &mut [StateRestore],

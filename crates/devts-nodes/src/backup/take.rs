@@ -37,8 +37,8 @@ impl Backups {
     /// Fails unless it can read every kind of which the cluster has had data, and that has not been
     /// [retired](Backups::retire). That includes a kind of which no node runs, a store without a quorum, an
     /// incomplete restore, and a state with gaps that a stopped replica may fill. It also fails if a second
-    /// store of one kind has data, and one of its nodes responds within 2 s. [`only`](Backups::only) then backs
-    /// up the other kinds one by one.
+    /// store of one kind has data, and one of its nodes responds within 2 s. [`only`](Backups::only) then
+    /// backs up the other kinds one by one.
     pub async fn take(&self) -> Result<Backup, BackupError> {
         self.take_all(false, None).await
     }

@@ -64,7 +64,8 @@ impl Backups {
         Ok(addresses.find(|address| running.iter().all(|node| node.address != *address)))
     }
 
-    /// Fails if the cluster has recorded data of this kind. Other nodes have none, even if they do not respond.
+    /// Fails if the cluster has recorded data of this kind. Other nodes have none, even if they do not
+    /// respond.
     fn omit_state(&self, kind: &str, mut replicas: Replicas) -> Result<TakenState, BackupError> {
         let has_data = self.has_recorded_data(kind);
         let down = replicas.reports.is_empty().then(|| BackupError::Down { kind: kind.into() });

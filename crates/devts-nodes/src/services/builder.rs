@@ -120,7 +120,8 @@ impl ServicesBuilder {
         self
     }
 
-    /// Sets whether the map and the store may start empty, in place of `devts init`. See [`Builder::bootstrap`].
+    /// Sets whether the map and the store may start empty, in place of `devts init`. See
+    /// [`Builder::bootstrap`].
     pub fn bootstrap(mut self, is_allowed: bool) -> Self {
         self.settings.bootstrap = Some(is_allowed);
         self

@@ -118,8 +118,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Describes files that contain no command. They are read whole, which `activity` reports. That is skipped
-    /// for large files that already belong to a store, of which this node `has_been_member`.
+    /// Describes files that contain no command. They are read whole, which `activity` reports. That is
+    /// skipped for large files that already belong to a store, of which this node `has_been_member`.
     ///
     /// A failure before the first record leaves the node running if the files [may be new](may_be_new). Any
     /// other failure stops it, because the files may have data to import.

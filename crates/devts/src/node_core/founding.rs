@@ -39,7 +39,8 @@ enum Obstacle {
     /// The kind has had data.
     Recorded,
     Forbidden,
-    /// The node reaches no majority of the instances. The others may have the kind, and would not learn of it.
+    /// The node reaches no majority of the instances. The others may have the kind, and would not learn of
+    /// it.
     Alone,
     RecordIsFull,
 }

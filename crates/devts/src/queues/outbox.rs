@@ -148,8 +148,8 @@ pub(crate) struct Outbox {
     shut: ShutdownStage,
     /// Which gates are closed, indexed by [`Gate`].
     gates: [bool; 3],
-    /// While [`Gate::Blank`] is closed: the last keys of the callers that were waiting two checks ago, and one
-    /// check ago. The former are refused.
+    /// While [`Gate::Blank`] is closed: the last keys of the callers that were waiting two checks ago, and
+    /// one check ago. The former are refused.
     overdue_callers: [u64; 2],
     /// The bytes for each peer that the engine has not accepted yet.
     queued: Queued,

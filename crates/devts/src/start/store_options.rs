@@ -22,8 +22,8 @@ impl<N: Node> Builder<N> {
     /// Instances that always pass it serve an empty service if their volumes are not mounted. If several
     /// instances pass it, they need [`Builder::expect`], or each may create a cluster of its own.
     ///
-    /// The later nodes of a process inherit `false`. Of `true`, they inherit only the permission to create the
-    /// cluster.
+    /// The later nodes of a process inherit `false`. Of `true`, they inherit only the permission to create
+    /// the cluster.
     ///
     /// # While a node waits
     ///

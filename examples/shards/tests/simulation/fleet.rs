@@ -144,7 +144,8 @@ impl Fleet {
         self.until(async || started()).await
     }
 
-    /// Waits until all instances have started, and runs `devts init` on one, with `--kind` for each of `kinds`.
+    /// Waits until all instances have started, and runs `devts init` on one, with `--kind` for each of
+    /// `kinds`.
     pub(crate) async fn init(&self, host: usize, kinds: &[&str]) -> Initialized {
         for host in (0..HOSTS).filter(|host| !self.listed(*host).is_empty()) {
             self.started(host).await;

@@ -1,5 +1,5 @@
-//! Tests that only an operator creates a cluster, with each file in `examples/deploy`. The tests need root and
-//! are skipped without it.
+//! Tests that only an operator creates a cluster, with each file in `examples/deploy`. The tests need root
+//! and are skipped without it.
 
 use crate::deploy::Deployment;
 use crate::partition::skipped;

@@ -1,5 +1,5 @@
-//! Production and staging were created separately. They have the same credentials and no cluster name, so only
-//! their identity can keep them apart.
+//! Production and staging were created separately. They have the same credentials and no cluster name, so
+//! only their identity can keep them apart.
 
 use super::power_off;
 use devts::Process;

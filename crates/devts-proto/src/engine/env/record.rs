@@ -62,8 +62,8 @@ impl Link {
 }
 
 impl Env {
-    /// Queues a `Hello`, and the id that belongs to it. A guest announces none, so that every cluster responds
-    /// with its own, and the guest can decide whether to follow it.
+    /// Queues a `Hello`, and the id that belongs to it. A guest announces none, so that every cluster
+    /// responds with its own, and the guest can decide whether to follow it.
     pub(crate) fn send_hello(&mut self, link: LinkId, hello: Hello) {
         self.send_frame(link, &Frame::Hello(hello.into()));
         let id = if self.members.me().is_guest() { ClusterId::default() } else { self.cluster.record.id };

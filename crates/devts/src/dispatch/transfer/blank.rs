@@ -16,8 +16,8 @@ impl Dispatch {
         !self.joined && self.core.founding.holding() == Holding::Blank && self.core.log.is_some()
     }
 
-    /// Returns whether the node has to wait instead of starting empty. If it may found its kind, this asks the
-    /// driver to record that, which ends the wait.
+    /// Returns whether the node has to wait instead of starting empty. If it may found its kind, this asks
+    /// the driver to record that, which ends the wait.
     pub(super) fn must_not_start_empty(&self) -> bool {
         let is_permitted =
             matches!(self.core.kind_state(), Some(KindState::Requested | KindState::Restoring));

@@ -2,7 +2,8 @@
 //!
 //! Two sites have the same key or none, no cluster name, and three instances each. After their first starts,
 //! each *episode* takes a site from rest through an accident or an operation, with crashes and partitions.
-//! The [`oracle`] checks safety throughout. After each episode, the site must serve again without an operator.
+//! The [`oracle`] checks safety throughout. After each episode, the site must serve again without an
+//! operator.
 //!
 //! The search leaves out only what follows from an empty directory having no id, and from the record being as
 //! durable as the directories that hold it:

@@ -1,7 +1,7 @@
 //! Isolates one instance of a fleet on loopback, without root. It needs `/proc`.
 //!
-//! A proxy listens at the address of each instance. Like a network that drops packets, it closes no connection
-//! during the partition, and delivers the bytes afterwards.
+//! A proxy listens at the address of each instance. Like a network that drops packets, it closes no
+//! connection during the partition, and delivers the bytes afterwards.
 
 use devts::Result;
 use devts_harness::Fleet;
