@@ -26,7 +26,8 @@ pub(crate) struct Backup {
     /// Output file. On Unix, only you can read a new file. An existing file is replaced atomically and keeps
     /// its permissions
     file: PathBuf,
-    /// Read each store from its most recent running replica. This needs no quorum, but may miss writes
+    /// Read each store from its most recent running replica. This needs no quorum, but may miss writes. Also
+    /// save a state whose gaps a stopped replica may fill
     #[arg(long)]
     stale: bool,
 }

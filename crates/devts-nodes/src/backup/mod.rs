@@ -73,8 +73,9 @@
 //!
 //! The state comes from the replica that is missing the fewest events. It includes the events that the
 //! responding replicas emitted before the command, unless you pass `--stale`. If even the best replica has
-//! gaps, or has dropped fields that it could not read, the command fails. With `--stale` or `--via` it
-//! succeeds with the warning `INCOMPLETE`, which is also logged and kept in the file.
+//! gaps, or has dropped fields that it could not read, the command fails while another replica that the
+//! cluster remembers does not respond. Otherwise, or with `--stale`, it succeeds with the warning
+//! `INCOMPLETE`, which is also logged and kept in the file.
 //!
 //! # Restoring your own nodes
 //!

@@ -1,18 +1,16 @@
 //! How backups use the cluster record: what a backup needs, retiring a kind, and restoring into nodes that
 //! wait for their data.
 
-use super::client::{Backups, POLL, is_map_or_store};
+use super::client::{Backups, POLL};
 use super::error::BackupError;
 use super::file::Backup;
 use crate::creation::{CREATION_REFUSED, blank_kinds, describe_silence, survey_all};
 use devts::__private::ErasedFuture;
 use devts::__private::founding::{self, Holding, KindState};
 use devts::NodeId;
+use devts::errors::RequestError;
 use devts_store::Store;
 use std::collections::BTreeSet;
-
-/// Why a backup omits a kind of the record. A restore looks for this text in the file, so it must not change.
-pub(super) const UNSELECTED_DATA: &str = "it has data, but another kind was selected";
 
 /// The change of the record that a restore needs.
 pub(super) struct Admission {
@@ -111,9 +109,12 @@ impl Backups {
         if !self.has_recorded_data(kind) {
             return Ok(preferred);
         }
-        let (nodes, _) = founding::survey(&self.cluster, |member| member.id == preferred).await;
-        if nodes.iter().all(|node| node.holding != Holding::Nothing) {
-            return Ok(preferred);
+        let (nodes, mut errors) = founding::survey(&self.cluster, |member| member.id == preferred).await;
+        match errors.pop() {
+            Some((_, RequestError::NoHandler { .. })) => return Ok(preferred), // 0.1.6 cannot say
+            Some((_, error)) => return Err(BackupError::request(kind)(error)),
+            None if nodes.iter().any(|node| node.holding != Holding::Nothing) => return Ok(preferred),
+            None => {}
         }
         let (nodes, _) = founding::survey(&self.cluster, |member| member.kind == kind && member.ready).await;
         let persistent = nodes.iter().find(|node| node.holding == Holding::Data);
@@ -148,10 +149,9 @@ impl Backups {
         let blank = blank_kinds(&founding::survey(&self.cluster, |_| true).await.0);
         let creates = !blank.is_empty() && !founding::record(&self.cluster).exists();
         if creates {
-            let is_persistent = |(kind, reason): &&(String, String)| {
-                reason == UNSELECTED_DATA || blank.contains(kind) || is_map_or_store(kind)
-            };
-            let omitted = backup.archive.omitted.iter().filter(is_persistent).map(|(kind, _)| kind);
+            let running =
+                backup.archive.omitted.iter().map(|(kind, _)| kind).filter(|kind| blank.contains(*kind));
+            let omitted = BTreeSet::from_iter(backup.archive.omitted_data().chain(running));
             let others =
                 selected.iter().chain(skipped).chain(omitted).filter(|kind| !waiting.contains(*kind));
             kinds.extend(others.map(|kind| (kind.clone(), KindState::Founded)));

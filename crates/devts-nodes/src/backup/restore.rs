@@ -133,7 +133,7 @@ impl Backups {
     /// All parts are checked before the first one is changed. So the call changes nothing if nodes that the
     /// backup needs are not running or cannot read it, if a map would exceed its limits, or if a volume has
     /// no space for the copies of the stores. Only a map or a node that waits for its data has to start
-    /// before it can check its part, and then does not serve until a restore has completed.
+    /// before it can check its part, and then fails `can_serve()` until a restore has completed.
     ///
     /// A call that fails or is dropped after its first change logs `the restore is incomplete` with the parts
     /// that are left, and passes that line to [`on_progress`](Backups::on_progress). Fix the cause, and

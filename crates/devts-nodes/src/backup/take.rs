@@ -4,7 +4,6 @@ use super::client::{Backups, is_map_or_store};
 use super::error::BackupError;
 use super::file::Backup;
 use super::progress::Progress;
-use super::record::UNSELECTED_DATA;
 use crate::hub::node::Hub;
 use crate::kv::backup::{Export, SavedEntry};
 use devts::__private::{ErasedFuture, founding};
@@ -12,7 +11,7 @@ use devts::errors::RequestError;
 use devts::rt::File;
 use devts::{Node, NodeId};
 use devts_store::internal::resume::through_outage;
-use devts_store::internal::{ArchiveWriter, Section};
+use devts_store::internal::{Archive, ArchiveWriter, Section};
 use futures_util::future::join;
 use std::collections::BTreeSet;
 
@@ -105,8 +104,7 @@ impl Backups {
     }
 
     async fn read_kinds(&self, is_stale: bool, file: Option<Box<dyn File>>) -> Result<Backup, BackupError> {
-        let check_restores = || if is_stale { Ok(()) } else { self.refuse_incomplete_restore() };
-        check_restores()?;
+        self.refuse_incomplete_restore()?;
         let Selection { included, others, mut omitted } = self.select_kinds();
         let selected = BTreeSet::from_iter(included.iter().chain(&others).cloned());
         let mut states = Vec::new();
@@ -131,7 +129,7 @@ impl Backups {
         for (kind, saved) in states {
             writer = self.with_file(move || writer.add_state(kind, &saved).map(|()| writer)).await?;
         }
-        check_restores()?;
+        self.refuse_incomplete_restore()?;
         self.refuse_late_kinds(&selected)?;
         Ok(Backup::read(self.with_file(move || writer.finish(omitted)).await?))
     }
@@ -146,7 +144,7 @@ impl Backups {
         let (included, unselected): (Vec<_>, Vec<_>) =
             kinds.into_iter().partition(|kind| self.includes(kind));
         let with_reason = |kind: String| match self.has_recorded_data(&kind) {
-            true => (kind, UNSELECTED_DATA.into()),
+            true => (kind, Archive::UNSELECTED_DATA.into()),
             false => (kind, "another kind was selected".into()),
         };
         let omitted = unselected.into_iter().map(with_reason).collect();

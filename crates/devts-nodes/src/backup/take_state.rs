@@ -7,7 +7,7 @@ use super::record::no_directory;
 use super::replicas::{Replicas, node_of, unexpected};
 use bytes::Bytes;
 use devts::NodeId;
-use devts::remote::NodeState;
+use devts::remote::KnownNode;
 use devts::toolkit::backup::{BackupRequest, BackupResponse, SavedState};
 use devts::toolkit::log_line;
 use log::Level;
@@ -38,11 +38,12 @@ impl Backups {
         let missing = self.describe_state(saved.clone()).await?.missing_events;
         if missing > 0
             && !is_stale
-            && let Some(address) = self.absent_replica(kind, node_of(source)).await?
+            && let Some(address) = self.silent_replica(kind, node_of(source), &replicas).await?
         {
             let why = format!(
-                "even the best running replica of `{kind}` is missing {missing} events. Start the instance at \
-                 {address}, which may have them, or pass `--stale` to save what that replica has"
+                "even the best running replica of `{kind}` is missing {missing} events. The instance at \
+                 {address} may have them, and has not responded. Start it, or pass `--stale` until the cluster has \
+                 forgotten it, which takes a day"
             );
             return Err(BackupError::Refused { why });
         }
@@ -54,14 +55,21 @@ impl Backups {
         Ok(TakenState { saved: Some(saved), omission })
     }
 
-    /// Returns an address at which `source` remembers a node of this kind, and none is running. Without such
+    /// Returns an address at which `source` knows of a node of this kind, and none has reported. Without such
     /// a node, the cluster has lost the events of a gap, and a backup has all that is left.
-    async fn absent_replica(&self, kind: &str, source: NodeId) -> Result<Option<SocketAddr>, BackupError> {
+    async fn silent_replica(
+        &self,
+        kind: &str,
+        source: NodeId,
+        replicas: &Replicas,
+    ) -> Result<Option<SocketAddr>, BackupError> {
         let known = self.cluster.nodes_of(source).await.map_err(BackupError::request(kind))?;
-        let (running, absent): (Vec<_>, Vec<_>) =
-            known.iter().filter(|node| node.kind == kind).partition(|node| node.state == NodeState::Member);
-        let mut addresses = absent.iter().map(|node| node.address);
-        Ok(addresses.find(|address| running.iter().all(|node| node.address != *address)))
+        let has_reported =
+            |node: &&KnownNode| replicas.reports.iter().any(|report| node_of(report) == node.id);
+        let (reported, silent): (Vec<_>, Vec<_>) =
+            known.iter().filter(|node| node.kind == kind).partition(has_reported);
+        let mut addresses = silent.iter().map(|node| node.address);
+        Ok(addresses.find(|address| reported.iter().all(|node| node.address != *address)))
     }
 
     /// Fails if the cluster has recorded data of this kind. Other nodes have none, even if they do not

@@ -3,6 +3,7 @@
 use super::filter::Field;
 use super::format::{decode, decode_state, encode, guard, visit_names};
 use super::{At, Machine};
+use crate::storage::archive::STORE;
 use crate::storage::blob::Blob;
 use crate::support::sync::lock;
 use bytes::Bytes;
@@ -149,9 +150,6 @@ impl MachineType {
     }
 }
 
-/// The node kind of a store without a state machine.
-pub(crate) const STORE: &str = "raft-store";
-
 const NAME_MAX: usize = 200;
 
 /// Concatenates `raft-store/` and the name of a state machine into a padded buffer.
@@ -177,9 +175,4 @@ impl<M: Machine> Kind<M> {
             _ => STORE,
         }
     };
-}
-
-/// Returns whether nodes of this kind belong to a store, with or without a state machine or a name.
-pub(crate) fn is_store_kind(kind: &str) -> bool {
-    kind.strip_prefix(STORE).is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '#']))
 }

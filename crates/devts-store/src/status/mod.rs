@@ -6,7 +6,7 @@ pub(crate) mod overview;
 pub(crate) mod voter;
 
 use crate::lease_state::runs::Runs;
-use crate::machine::erased::is_store_kind;
+use crate::storage::archive::is_store_kind;
 use crate::support::stamp::Stamp;
 use devts::__private::ErasedFuture;
 use devts::errors::RequestError;

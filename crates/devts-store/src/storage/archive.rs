@@ -54,6 +54,13 @@ const MAX_TABLE_LEN: u64 = 16 << 20;
 const NEEDS_0_1_2: &str = "the file has their state, but only devts 0.1.2 or later can restore it";
 /// The kind of the section that holds the map of the unnamed `Kv` nodes.
 pub const KV: &str = "kv";
+/// The node kind of a store without a state machine.
+pub(crate) const STORE: &str = "raft-store";
+
+/// Returns whether nodes of this kind belong to a store, with or without a state machine or a name.
+pub(crate) fn is_store_kind(kind: &str) -> bool {
+    kind.strip_prefix(STORE).is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '#']))
+}
 
 /// The data of one node kind.
 #[derive(Clone, Debug)]
@@ -146,6 +153,18 @@ pub struct Archive {
 }
 
 impl Archive {
+    /// Why a backup omits a kind that has data. A restore looks for this text, so it must not change.
+    pub const UNSELECTED_DATA: &str = "it has data, but another kind was selected";
+
+    /// Returns the omitted kinds that have had data, and so must not start empty in a restored cluster. The
+    /// backups of 0.1 give no such reason.
+    pub fn omitted_data(&self) -> impl Iterator<Item = &String> {
+        let has_data = |(kind, reason): &&(String, String)| {
+            reason == Archive::UNSELECTED_DATA || Section::is_map_kind(kind) || is_store_kind(kind)
+        };
+        self.omitted.iter().filter(has_data).map(|(kind, _)| kind)
+    }
+
     pub fn from_bytes(file: Bytes) -> io::Result<Archive> {
         Archive::parse(file.into())?.verify(drop)
     }

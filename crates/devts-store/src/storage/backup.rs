@@ -58,8 +58,14 @@ pub(crate) struct StoreData {
     pub(crate) map: Map,
     /// The state of a disk machine.
     pub(crate) image: Option<Blob>,
-    /// The kinds that the file names, other than that of this store.
-    pub(crate) other_kinds: Vec<String>,
+    pub(crate) other_kinds: OtherKinds,
+}
+
+/// The kinds with data that a backup names, apart from the store that is restored from it.
+#[derive(Debug, Default)]
+pub(crate) struct OtherKinds {
+    pub(crate) saved: Vec<String>,
+    pub(crate) omitted: Vec<String>,
 }
 
 impl StoreData {
@@ -78,12 +84,16 @@ impl StoreData {
 
 /// Decodes the data for a store of this kind. The error is a sentence about the file, without its subject.
 pub(crate) fn select(archive: &Archive, kind: &str) -> Result<StoreData, String> {
-    let data = decode(section_for(archive, kind)?).map_err(|error| match error.kind() {
+    let selected = section_for(archive, kind)?;
+    let data = decode(selected).map_err(|error| match error.kind() {
         ErrorKind::InvalidData => DAMAGED.into(),
         _ => format!("cannot be read: {error}"),
     })?;
-    let kinds = archive.sections.iter().chain(&archive.states).filter_map(|section| section.kind.clone());
-    Ok(StoreData { other_kinds: kinds.filter(|other| other != kind).collect(), ..data })
+    let is_other = |other: &&String| *other != kind && Some(*other) != selected.kind.as_ref();
+    let saved = archive.sections.iter().chain(&archive.states).filter_map(|section| section.kind.as_ref());
+    let saved = saved.filter(is_other).cloned().collect();
+    let omitted = archive.omitted_data().filter(is_other).cloned().collect();
+    Ok(StoreData { other_kinds: OtherKinds { saved, omitted }, ..data })
 }
 
 fn decode(section: &Section) -> io::Result<StoreData> {
@@ -93,7 +103,7 @@ fn decode(section: &Section) -> io::Result<StoreData> {
     if section.has_image {
         take_end(&mut rest, size_of::<u32>() as u64)?; // the CRC
     }
-    Ok(StoreData { index, map, image: section.has_image.then_some(rest), other_kinds: Vec::new() })
+    Ok(StoreData { index, map, image: section.has_image.then_some(rest), other_kinds: OtherKinds::default() })
 }
 
 /// Returns the section from which a store of this kind is restored.

@@ -45,10 +45,10 @@ pub fn is_requested(node: &Cluster) -> bool {
 
 /// Returns whether a founder may write its first data. If the cluster needs an id before that, this starts to
 /// create it. The `missing` kinds are recorded as having had data, so that they do not start empty.
-pub fn ensure_cluster(node: &Cluster, missing: &[String]) -> bool {
+pub fn ensure_cluster(node: &Cluster, missing: Vec<String>) -> bool {
     let must_create = node.core.founding.must_create_cluster(&record(node));
     if must_create {
-        node.core.command(Command::CreateCluster { missing: missing.to_vec() });
+        node.core.command(Command::CreateCluster { missing });
     }
     !must_create
 }

@@ -17,6 +17,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+/// How far below the data directory of a process the directories of its nodes are looked for. A storage engine
+/// may have millions of files further down.
+const MAX_DEPTH: usize = 2;
+
 /// A store has a `store_directory`, which it has not opened yet. Any other node may have `opened` its own.
 pub(super) async fn prepare(
     runtime: &Arc<dyn Runtime>,
@@ -38,7 +42,9 @@ pub(super) async fn prepare(
         && (is_unmarked || (is_first_node && !file.latest().exists()))
     {
         let for_reading = runtime.clone();
-        let found = on_disk(runtime.clone(), move || record_of_instance(&*for_reading, &directory)).await;
+        let kind = options.kind.clone();
+        let found =
+            on_disk(runtime.clone(), move || record_of_instance(&*for_reading, &directory, &kind)).await;
         let found = found.unwrap_or_default();
         if is_unmarked && found.id.state == IdState::Created {
             let directory = options.data.clone().unwrap_or_default();
@@ -61,27 +67,36 @@ async fn read_record(runtime: &Arc<dyn Runtime>, directory: Arc<dyn Disk>) -> Re
     read.map_err(|source| JoinError::Data { directory: path, source })
 }
 
-/// Merges the records in a process's data directory and its subdirectories, unless they belong to different
-/// clusters. This blocks.
+/// Merges the records in a process's data directory, unless they belong to different clusters. This blocks.
 ///
 /// A first node without a record could otherwise create or join another cluster than that of the later nodes.
-/// Errors are left to the node that opens the subdirectory.
-fn record_of_instance(runtime: &dyn Runtime, directory: &Path) -> Option<ClusterRecord> {
-    let open = |path: &Path| runtime.has_directory(path).then(|| runtime.disk(path).ok()).flatten();
+/// Without an id, only the entry of `kind` counts, because programs on a laptop can share a directory.
+fn record_of_instance(runtime: &dyn Runtime, directory: &Path, kind: &str) -> Option<ClusterRecord> {
     let mut merged = ClusterRecord::default();
-    let entries = open(directory)?.list().ok()?.into_iter().map(|name| directory.join(name));
-    for path in entries.chain([directory.into()]) {
-        let Some(Ok(file)) = open(&path).map(|disk| RecordFile::read(&*disk)) else {
-            continue;
-        };
-        let record = file.latest();
+    for record in records_below(runtime, directory, MAX_DEPTH) {
         if merged.id.conflicts_with(record.id) {
             return None;
         }
         merged.id = merged.id.merged(record.id);
-        merged.merge_kinds(record.entries());
+        let mut kinds = record.entries();
+        kinds.retain(|(other, _)| record.id.state != IdState::Draft || other == kind);
+        merged.merge_kinds(kinds);
     }
     Some(merged)
+}
+
+/// Errors are left to the node that opens a directory.
+fn records_below(runtime: &dyn Runtime, directory: &Path, depth: usize) -> Vec<Arc<ClusterRecord>> {
+    let Some(Ok(disk)) = runtime.has_directory(directory).then(|| runtime.disk(directory)) else {
+        return Vec::new();
+    };
+    let mut records = Vec::from_iter(RecordFile::read(&*disk).map(|file| file.latest()));
+    if depth > 0 {
+        for name in disk.list().unwrap_or_default() {
+            records.extend(records_below(runtime, &directory.join(name), depth - 1));
+        }
+    }
+    records
 }
 
 fn settings_of_process(runtime: &dyn Runtime, options: &Options) -> FoundingSettings {

@@ -158,8 +158,10 @@ fn backup_fails_while_a_restore_is_incomplete() {
             || site.instances[0].replica(MAP).record().state_of(MAP) != Some(KindState::Restoring);
         select(pin!(maps.restore(&backup)), pin!(wait_while(&site.world, MILLISECOND, is_pending))).await;
         site.world.sleep(5 * SECOND).await;
-        let error = maps.take().await.unwrap_err().to_string();
-        assert!(error.contains("the restore of `kv` is incomplete"), "{error}");
+        for outcome in [maps.take().await, maps.take_stale().await] {
+            let error = outcome.unwrap_err().to_string();
+            assert!(error.contains("the restore of `kv` is incomplete"), "{error}");
+        }
     });
 }
 
@@ -176,18 +178,24 @@ fn restore_that_a_store_refuses_leaves_a_waiting_map_to_its_old_data() {
 }
 
 #[test]
-fn store_that_starts_from_a_file_lets_no_other_kind_of_that_file_start_empty() {
-    with_site(1, async |site| {
-        let (_, backup) = lose_everything(site).await;
-        let instance = &site.instances[0];
-        instance.kill();
-        let file = instance.machine.disk().open(&format!("empty/{STORE}/backup")).unwrap();
-        file.append(&backup.into_bytes()).unwrap();
-        site.restart().await;
-        site.assert_waiting("is missing: the cluster has had it").await;
-        site.assert_keys(STORE, [1]).await;
-        assert_eq!(Vec::from_iter(instance.replica(STORE).record().kinds_with_data()), [MAP, NOTES, STORE]);
-    });
+fn store_that_starts_from_a_file_lets_no_other_kind_start_empty() {
+    for is_complete in [true, false] {
+        with_site(1, async |site| {
+            site.create().await;
+            let guest = site.guest().await;
+            let backups = if is_complete { guest.backups() } else { guest.backups().only(STORE) };
+            let backup = backups.take().await.unwrap();
+            let instance = &site.instances[0];
+            instance.mount("empty");
+            let file = instance.machine.disk().open(&format!("empty/{STORE}/backup")).unwrap();
+            file.append(&backup.into_bytes()).unwrap();
+            site.restart().await;
+            site.assert_waiting("is missing: the cluster has had it").await;
+            site.assert_keys(STORE, [1]).await;
+            let record = instance.replica(STORE).record();
+            assert_eq!(Vec::from_iter(record.kinds_with_data()), [MAP, NOTES, STORE]);
+        });
+    }
 }
 
 #[test]

@@ -157,3 +157,18 @@ fn lost_record_is_named_and_gets_no_second_id() {
         });
     }
 }
+
+#[test]
+fn programs_on_loopback_do_not_inherit_the_kinds_of_a_shared_directory() {
+    with_site(1, async |site| {
+        write_on_loopback(site).await;
+        site.configure(|settings| {
+            settings.seeds = "127.0.0.1:4000".into();
+            settings.kinds = vec!["kv#carts".into()];
+        });
+        site.restart().await;
+        site.write(1).await;
+        let record = site.instances[0].replica("kv#carts").record();
+        assert_eq!(Vec::from_iter(record.kinds_with_data()), ["kv#carts"]);
+    });
+}

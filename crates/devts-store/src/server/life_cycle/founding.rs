@@ -192,7 +192,9 @@ impl Server {
         let Some(founders) = blank.census(nodes, cx).founders().filter(|_| may_found) else {
             return self.existing_store_reason(cx).or_else(|| Some(self.first_start_reason(&offers, cx)));
         };
-        if !founding::ensure_cluster(cx, blank.backup.as_ref().map_or(&[], |backup| &backup.other_kinds)) {
+        let others = blank.backup.iter().map(|backup| &backup.other_kinds);
+        let missing = others.flat_map(|kinds| kinds.saved.iter().chain(&kinds.omitted)).cloned().collect();
+        if !founding::ensure_cluster(cx, missing) {
             return Some("the first start of a store waits for the cluster to get its id".into());
         }
         match blank.prepare_founding(&mut self.common, cx) {

@@ -217,7 +217,7 @@ impl Opened {
             }
             Ok(Contents::Backup { backup, .. }) => {
                 backup::check_clock(&backup.saved, cx);
-                backup::warn_of_other_kinds(&backup.other_kinds, cx);
+                backup::warn_of_other_kinds(&backup.other_kinds.saved, cx);
                 "a backup to restore"
             }
             Ok(Contents::Replica { .. }) => "a replica of a store",

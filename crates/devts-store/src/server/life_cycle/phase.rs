@@ -8,6 +8,7 @@ use crate::machine::erased::MachineType;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::replica::Replica;
 use crate::server::member::Member;
+use crate::storage::backup::OtherKinds;
 use crate::storage::blob::Blob;
 use crate::storage::journal::SharedJournal;
 use crate::storage::progress::Remembered;
@@ -81,8 +82,7 @@ pub(in crate::server) struct Backup {
     pub(in crate::server) loaded: DecodedMachine,
     /// The state of a disk machine, until its installation starts.
     pub(in crate::server) image: Option<Blob>,
-    /// The other node kinds that the file has data of.
-    pub(in crate::server) other_kinds: Vec<String>,
+    pub(in crate::server) other_kinds: OtherKinds,
 }
 
 /// An error that ends the phase.
