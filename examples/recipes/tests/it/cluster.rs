@@ -1,6 +1,5 @@
 //! Runs a store on three simulated hosts.
 
-use devts::rt::Runtime;
 use devts::sim::{self, World};
 use devts::{Process, Result};
 use devts_store::{Machine, Store, StoreHandle};
@@ -30,8 +29,8 @@ pub(crate) async fn start<M: Machine>(
     configure: impl Fn(Store, usize) -> Store<M>,
 ) -> Result<Vec<StoreHandle<M>>> {
     let start_instance = async |(index, host): (usize, &sim::Machine)| {
-        let process = Process::new(SEEDS).with_runtime(host.clone());
-        let store = configure(Store::on(Runtime::disk(host, M::NAME.as_ref())?), index);
+        let process = Process::new(SEEDS).with_runtime(host.clone()).with_data("data");
+        let store = configure(Store::on(process.disk(M::NAME)?), index);
         let store = StoreHandle::from(process.join(store).bind(2233).expect(3).await?);
         store.get("any key").await?;
         Ok(store)

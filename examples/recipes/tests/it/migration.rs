@@ -47,9 +47,7 @@ mod tests {
             assert!(export(&old[1], &mut caches[1]).await.is_err());
             try_join_all(old.iter().map(|store| store.node().stop())).await?;
 
-            let new = crate::cache::start(hosts, &caches).await?;
-            new[1].allow_bootstrap().await?; // an operator would run `devts init`
-            for (store, cache) in new.iter().zip(&caches) {
+            for (store, cache) in crate::cache::start(hosts, &caches).await?.iter().zip(&caches) {
                 store.barrier().await?;
                 assert_eq!(cache.stored("tea")?.as_deref(), Some("green"));
             }
