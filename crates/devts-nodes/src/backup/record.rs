@@ -6,10 +6,11 @@ use super::error::BackupError;
 use super::file::Backup;
 use crate::creation::{CREATION_REFUSED, blank_kinds, describe_silence, survey_all};
 use devts::__private::ErasedFuture;
-use devts::__private::founding::{self, Holding, KindState};
+use devts::__private::founding::{self, Holding, KindState, Surveyed};
 use devts::NodeId;
 use devts::errors::RequestError;
 use devts_store::Store;
+use futures_util::future::join_all;
 use std::collections::BTreeSet;
 
 /// The change of the record that a restore needs.
@@ -201,14 +202,43 @@ impl Backups {
         if !changed.map_err(BackupError::request(&kinds[0].0))? {
             return Err(BackupError::Refused { why: CREATION_REFUSED.into() });
         }
+        self.await_saved(nodes, kinds).await
+    }
+
+    /// The member that has changed the record may crash before it has passed that on, so each one gets the
+    /// change itself. That is idempotent.
+    async fn await_saved(
+        &self,
+        mut nodes: Vec<Surveyed>,
+        kinds: &[(String, KindState)],
+    ) -> Result<(), BackupError> {
         let deadline = self.cluster.now().saturating_add(self.timeout);
+        let mut changed = BTreeSet::new();
         loop {
-            self.cluster.sleep(POLL).await; // the members pass the change on meanwhile
-            let (nodes, _) = founding::survey(&self.cluster, |_| true).await;
-            let Some(unsaved) = nodes.iter().find(|node| !node.is_saved) else { return Ok(()) };
-            if self.cluster.now() >= deadline {
-                let address = unsaved.member.address;
-                self.warn(&format!("the instance at {address} has not saved the change yet: check its disk"));
+            let change = async |node: &Surveyed| {
+                let is_applied = founding::change(&self.cluster, node.member.id, false, kinds).await;
+                is_applied.is_ok_and(|is_applied| is_applied).then_some((node.member.id, node.member.boot))
+            };
+            nodes.retain(|node| !changed.contains(&(node.member.id, node.member.boot)));
+            changed.extend(join_all(nodes.iter().map(change)).await.into_iter().flatten());
+            self.cluster.sleep(POLL).await;
+            (nodes, _) = founding::survey(&self.cluster, |_| true).await;
+            let is_saved =
+                |node: &&Surveyed| node.is_saved && changed.contains(&(node.member.id, node.member.boot));
+            let (saved, unsaved): (Vec<_>, Vec<_>) = nodes.iter().partition(is_saved);
+            let is_late = self.cluster.now() >= deadline;
+            if saved.is_empty() && is_late {
+                let why =
+                    "no instance has saved the change of the cluster record: check them, and retry".into();
+                return Err(BackupError::Refused { why });
+            }
+            if !saved.is_empty() && (unsaved.is_empty() || is_late) {
+                if let Some(node) = unsaved.first() {
+                    let address = node.member.address;
+                    self.warn(&format!(
+                        "the instance at {address} has not saved the change yet: check its disk"
+                    ));
+                }
                 return Ok(());
             }
         }

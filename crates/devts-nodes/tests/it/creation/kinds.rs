@@ -119,6 +119,25 @@ fn retirement_survives_the_return_of_an_old_disk() {
 }
 
 #[test]
+fn retirement_survives_the_crash_of_the_member_that_gets_it_first() {
+    for victim in 0..3 {
+        with_site(3, async |site| {
+            site.create().await;
+            site.configure(|settings| settings.kinds.retain(|kind| kind != MAP));
+            site.restart().await;
+            let guest = site.guest().await;
+            site.world.sleep(5 * SECOND).await;
+            let [first, second, third] = [0, 1, 2].map(|offset| &site.instances[(victim + offset) % 3]);
+            let others = [second.machine.id(), third.machine.id()];
+            site.world.apply(&Fault::partition(others, first.machine.id())).unwrap();
+            guest.backups().retire(MAP).await.unwrap();
+            first.power_off();
+            assert_eq!(second.replica(STORE).record().state_of(MAP), Some(KindState::Retired));
+        });
+    }
+}
+
+#[test]
 fn retired_node_with_data_does_not_serve_until_it_is_requested() {
     for kind in BASE_KINDS {
         with_site(3, async |site| {

@@ -13,6 +13,7 @@ use devts::{Error, Process, Result};
 use devts_examples::say;
 use devts_harness::Fleet;
 use devts_nodes::Services;
+use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use std::process::Termination;
 use std::sync::Arc;
@@ -26,6 +27,9 @@ const PUSHER: usize = 1;
 const PUSH_INTERVAL: Duration = Duration::from_millis(100);
 const JOB_TIME: Duration = Duration::from_millis(200);
 const IN_TIME: Duration = Duration::from_secs(5);
+/// More jobs than the other workers can take. A worker that has lost the first claim would otherwise leave all
+/// jobs to the winner.
+const BURST: usize = 24;
 /// The jobs of the first 20 s.
 const UNCOUNTED_JOBS: usize = 200;
 const COUNTED_JOBS: usize = 100;
@@ -42,6 +46,7 @@ fn check(mut fleet: Fleet) -> Result {
     call_everywhere(&mut fleet, "ready")?;
     call_until_ok(&mut fleet, BROKEN, "lead")?;
     fleet.call(BROKEN, "break")?;
+    fleet.call(PUSHER, "burst")?;
     fleet.call(PUSHER, &format!("push {UNCOUNTED_JOBS} uncounted"))?;
     fleet.call(PUSHER, &format!("push {COUNTED_JOBS} counted"))?;
     std::thread::sleep(IN_TIME);
@@ -89,6 +94,10 @@ async fn instance(process: Process) -> Result {
             ["ready"] => process.ready()?,
             ["lead"] => services.store().take_leadership().await?,
             ["break"] => is_broken.store(true, Relaxed),
+            ["burst"] => {
+                let job = |_| queue.push(Job { pushed: clock.wall(), is_counted: false }).into_future();
+                try_join_all((0..BURST).map(job)).await?;
+            }
             ["push", count, label] => {
                 for _ in 0..count.parse::<usize>()? {
                     let interval = clock.sleep(PUSH_INTERVAL);
