@@ -180,22 +180,25 @@ impl Run {
     pub(super) async fn settle(&self, site: usize) -> Result<(), String> {
         let instances = Vec::from_iter(&self.sites[site].instances);
         self.require_service(site, &instances).await?;
-        let settled = self.eventually(async || self.common_keys(site).await).await;
+        // A replica with an old disk serves before it has merged the states of its peers.
+        let earlier = self.expected(site, |expected| expected.settled.clone());
+        let complete_keys = async || {
+            let settled = self.common_keys(site).await?;
+            match earlier.iter().find(|(kind, keys)| !keys.is_subset(&settled[*kind])) {
+                Some((kind, keys)) => Err(format!("`{kind}` has lost keys: {:?}", keys - &settled[kind])),
+                None => Ok(settled),
+            }
+        };
+        let settled = self.eventually(complete_keys).await;
         let settled = settled.map_err(|why| format!("the cluster does not become healthy: {why}"))?;
         self.world.sleep(2 * SECOND).await; // the replicas fsync what they have received
         let record = instances[0].running().ok_or("a healthy instance has exited")?.replicas[0].record();
         self.expected(site, |expected| {
-            for (kind, keys) in &expected.settled {
-                if !keys.is_subset(&settled[kind]) {
-                    return Err(format!("`{kind}` has lost keys: {:?}", keys - &settled[kind]));
-                }
-            }
             let entries = record.entries().into_iter().filter(|(kind, _)| settled.contains_key(kind));
             expected.generations = entries.map(|(kind, entry)| (kind, entry.generation)).collect();
             expected.settled = settled;
             expected.stale_below = None;
-            Ok(())
-        })?;
+        });
         self.require_backup(site).await.map(drop)
     }
 
