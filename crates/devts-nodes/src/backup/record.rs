@@ -112,7 +112,7 @@ impl Backups {
         }
         let (nodes, mut errors) = founding::survey(&self.cluster, |member| member.id == preferred).await;
         match errors.pop() {
-            Some((_, RequestError::NoHandler { .. })) => return Ok(preferred), // 0.1.6 cannot say
+            Some((_, RequestError::NoHandler { .. })) => return Ok(preferred), // 0.1.6 has no survey
             Some((_, error)) => return Err(BackupError::request(kind)(error)),
             None if nodes.iter().any(|node| node.holding != Holding::Nothing) => return Ok(preferred),
             None => {}
@@ -205,8 +205,8 @@ impl Backups {
         self.await_saved(nodes, kinds).await
     }
 
-    /// The member that has changed the record may crash before it has passed that on, so each one gets the
-    /// change itself. That is idempotent.
+    /// Sends a change to every member, and waits until they have saved it. The first member may crash before
+    /// it has passed the change on, and repeating a change has no effect.
     async fn await_saved(
         &self,
         mut nodes: Vec<Surveyed>,

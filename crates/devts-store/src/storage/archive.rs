@@ -156,8 +156,8 @@ impl Archive {
     /// Why a backup omits a kind that has data. A restore looks for this text, so it must not change.
     pub const UNSELECTED_DATA: &str = "it has data, but another kind was selected";
 
-    /// Returns the omitted kinds that have had data, and so must not start empty in a restored cluster. The
-    /// backups of 0.1 give no such reason.
+    /// Returns the omitted kinds that have had data, and so must not start empty in a restored cluster.
+    /// Backups of 0.1 do not mark them, so every map and every store counts too.
     pub fn omitted_data(&self) -> impl Iterator<Item = &String> {
         let has_data = |(kind, reason): &&(String, String)| {
             reason == Archive::UNSELECTED_DATA || Section::is_map_kind(kind) || is_store_kind(kind)

@@ -17,8 +17,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// How far below the data directory of a process the directories of its nodes are looked for. A storage engine
-/// may have millions of files further down.
+/// The depth to which a process's data directory is searched for cluster records. A storage engine may have
+/// millions of files further down.
 const MAX_DEPTH: usize = 2;
 
 /// A store has a `store_directory`, which it has not opened yet. Any other node may have `opened` its own.

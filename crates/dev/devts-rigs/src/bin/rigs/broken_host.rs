@@ -27,8 +27,8 @@ const PUSHER: usize = 1;
 const PUSH_INTERVAL: Duration = Duration::from_millis(100);
 const JOB_TIME: Duration = Duration::from_millis(200);
 const IN_TIME: Duration = Duration::from_secs(5);
-/// More jobs than the other workers can take. A worker that has lost the first claim would otherwise leave all
-/// jobs to the winner.
+/// More jobs than the other workers can take. A worker that has lost the first claim would otherwise leave
+/// all jobs to the winner.
 const BURST: usize = 24;
 /// The jobs of the first 20 s.
 const UNCOUNTED_JOBS: usize = 200;
