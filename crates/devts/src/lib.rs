@@ -392,7 +392,7 @@ pub mod __private {
     pub use crate::sync::scope::Scope;
     pub use crate::toolkit::feed::{are_subscriptions_closed, buffered_weight, clear_buffer};
     pub use crate::toolkit::requests::is_leaving;
-    pub use crate::toolkit::turns::{as_part_of_turn, as_turn, name_turn, yield_to_runtime};
+    pub use crate::toolkit::turns::{as_part_of_turn, as_turn, extend_stop, name_turn, yield_to_runtime};
     pub use devts_proto::wire::RequiredCredential;
     pub use serde::{Serialize, de::DeserializeOwned};
 

@@ -52,6 +52,10 @@ impl DiskMachine for OldTables {
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
         self.0.install(snapshot, position)
     }
+
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        Ok(None)
+    }
 }
 
 struct Old(StoreHandle<OnDisk<OldTables>>);

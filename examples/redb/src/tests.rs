@@ -80,6 +80,10 @@ impl DiskMachine for Flawed {
         }
         self.0.install(Snapshot::new(records.into_iter().map(Ok)), position)
     }
+
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        Ok(None)
+    }
 }
 
 fn assert_found(mistake: Mistake, rule: &str) {

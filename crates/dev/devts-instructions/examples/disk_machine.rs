@@ -40,6 +40,10 @@ impl DiskMachine for Words {
         self.position = Some(position.to_vec());
         Ok(())
     }
+
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        Ok(None)
+    }
 }
 
 fn main() -> Result {

@@ -7,7 +7,7 @@
 //! What people read is in `error.rs`, and may be reworded: a client shows an error that it recognizes in the
 //! wording of its own release.
 
-use crate::error::invalid::{STOPPING, UNKNOWN_QUERY};
+use crate::error::invalid::{STOPPING, STORE_DOWN, UNKNOWN_QUERY};
 use crate::error::{NOT_APPLIED_PHRASE, StoreError};
 use devts::Error;
 
@@ -17,7 +17,7 @@ const NOT_APPLIED: &str = " [code: not-applied]";
 const INDETERMINATE: &str = " [code: indeterminate]";
 
 /// The errors that a client acts on, each with the phrase that starts its text.
-static PHRASES: [(StoreError, &str); 7] = [
+static PHRASES: [(StoreError, &str); 8] = [
     (StoreError::NoMajority, "the store has no quorum"),
     (StoreError::Unknown, "the response was lost"),
     (StoreError::StorageFull, "a disk of the store is full"),
@@ -25,6 +25,7 @@ static PHRASES: [(StoreError, &str); 7] = [
     (StoreError::Stopped, "the store's node has stopped"),
     (STOPPING, "the store's node is stopping"),
     (UNKNOWN_QUERY, "the state machine does not know this query"),
+    (STORE_DOWN, "the store is down on this node"),
 ];
 
 /// The text of [`StoreError::NotYet`], before and after the id of the node.

@@ -44,6 +44,7 @@ impl<'a> Batch<'a> {
         let mut batch = Batch { commands, position, bytes: 0, starts_period: false };
         for &(index, ref payload) in entries {
             let Some(Envelope { id, time, command: Some(encoded) }) = Envelope::decode(payload) else {
+                triage.failures.record(index);
                 return Err(format!("a newer release of devts has written command {index}"));
             };
             let before = batch.position.time;
@@ -93,8 +94,14 @@ impl<'a> Batch<'a> {
         apply()
     }
 
+    /// Records a failure, once it is narrowed down to one command.
+    pub(super) fn record_failure(&self, triage: &Triage) {
+        self.only_command().into_iter().for_each(|suspect| triage.failures.record(suspect.index));
+    }
+
     /// Adds to the reason of a failure which commands have failed, and what to do if all nodes fail there.
     pub(super) fn explain_failure(&self, why: &str, triage: &Triage) -> String {
+        self.record_failure(triage);
         if let Some(suspect) = self.only_command() {
             return format!("{why}. The command that fails is {}. {}", suspect.index, triage.advice(suspect));
         }

@@ -205,6 +205,7 @@ impl Engine {
             }
             // Other binaries have applied that command, so it must not be skipped.
             Ok(Err(error)) if error.downcast_ref::<Undecodable>().is_some() => {
+                batch.record_failure(triage);
                 return Err(failed("apply")(error));
             }
             Ok(Err(error)) => {

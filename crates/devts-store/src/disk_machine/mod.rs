@@ -150,10 +150,10 @@ pub trait DiskMachine: Send + 'static {
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result;
 
     /// Pins the current state so that the replicas can compare it, and returns a tag for the encoding of its
-    /// records. With the default, which is `None`, **the replicas are not compared**.
+    /// records. With `None`, **the replicas are not compared**, and may give different answers unnoticed.
     ///
-    /// A replica that differs from a majority stops, so healthy replicas must yield the same records after
-    /// the same commands. Keys with their values qualify, and the pages of a file usually do not. Leave out
+    /// A replica that differs from a majority stops, and so does a store in which no majority agrees. Healthy
+    /// replicas must therefore yield the same records after the same commands. Keys with their values qualify, and the pages of a file usually do not. Leave out
     /// the position. The order of the records is ignored, so each must include its table and its key.
     ///
     /// Only records with equal tags are compared. Change the tag whenever a release changes the records of an
@@ -176,9 +176,7 @@ pub trait DiskMachine: Send + 'static {
     /// }
     /// # }
     /// ```
-    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
-        Ok(None)
-    }
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>>;
 
     /// Returns whether the files hold a database to import, rather than being new. The default is `false`.
     ///

@@ -126,6 +126,10 @@ impl DiskMachine for Reading {
         self.0 = Some(position.into());
         Ok(())
     }
+
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        Ok(None)
+    }
 }
 
 #[test]

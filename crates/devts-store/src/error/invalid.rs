@@ -66,6 +66,10 @@ errors! {
     }
     ReplicaFault {
         UNSTORABLE_STATE = "the state cannot be stored: see the node's log";
+        SPLIT = "the replicas differ and no majority agrees, so the store refuses calls until it is restored: \
+            see `devts store status`";
+        // A remote client turns to another node after this one.
+        STORE_DOWN = "the store is down on this node, because it cannot apply a command: see the node's log";
         FAILED_SNAPSHOT = "the state machine cannot take a snapshot: see the node's log";
         MISSING_FILES = "the files of the state machine are missing or outdated, and no other node has \
             replaced them: check their path, or restore a backup";

@@ -17,6 +17,8 @@ const CHEAP_COMMAND_BYTES: usize = 16 << 20;
 /// The pause before a compaction that the size of the commands does not call for, as a multiple of the
 /// duration of the previous one: after a failure, and on a nearly full volume.
 const REST_FACTOR: u32 = 9;
+/// The shortest pause after a failed compaction. Each retry replays all commands since the last success.
+const MIN_REST_AFTER_FAILURE: Duration = Duration::from_secs(2);
 /// The size of state that turns encode per sample, on average. A state of three times this size is encoded
 /// for every third sample, and the other samples come from a replay on another thread.
 const ROUTINE_LEN: usize = 2 << 20;
@@ -94,6 +96,11 @@ pub(super) fn can_encode_in_turn(encoded: &EncodedMachine) -> bool {
     likely_len(encoded) <= EXCEPTIONAL_LEN
 }
 
+/// Returns whether the running state is small enough for a turn to encode it often.
+pub(crate) fn is_routine_to_encode(encoded: &EncodedMachine) -> bool {
+    likely_len(encoded) <= ROUTINE_LEN
+}
+
 impl Compaction {
     pub(crate) fn new(max_bytes: usize) -> Compaction {
         Compaction { max_bytes, ..Compaction::default() }
@@ -115,7 +122,7 @@ impl Compaction {
                 let source = served.map_or(Source::Replay, Source::ServedAndReplay);
                 Some(Task { index, source, takes_sample: true })
             }
-            None if has_skipped || self.is_due(encoded, now) => {
+            None if (has_skipped && !self.has_failed) || self.is_due(encoded, now) => {
                 let source = self.choose_source(running, encoded);
                 Some(Task { index: encoded.last(), source, takes_sample: false })
             }
@@ -139,7 +146,19 @@ impl Compaction {
 
     pub(crate) fn failed(&mut self, index: u64, started: Duration, now: Duration) {
         self.ended(index, started, now);
+        self.rests_until = self.rests_until.max(now + MIN_REST_AFTER_FAILURE);
         self.has_failed = true;
+    }
+
+    /// Returns whether the last compaction has failed. The commands then pile up until one of them removes the
+    /// value that cannot be stored.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    /// Returns whether those commands have reached the limit of the state.
+    fn is_stuck(&self, encoded: &EncodedMachine) -> bool {
+        self.has_failed && running_len(encoded) > self.max_bytes
     }
 
     fn ended(&mut self, index: u64, started: Duration, now: Duration) {
@@ -195,7 +214,7 @@ impl Compaction {
     /// A full state does not stop them, because expiry is often what frees space. But a repeating timer has
     /// no caller that an error would slow down, so it could grow the state or its log without bound.
     pub(crate) fn why_timers_wait(&self, encoded: &EncodedMachine) -> Option<&'static str> {
-        if self.has_failed {
+        if self.is_stuck(encoded) {
             return Some("the state cannot be stored. See the earlier errors of this node");
         }
         let text = "the state exceeds `MAX_BYTES` by more than half. Free space, or raise the limit";
@@ -204,7 +223,7 @@ impl Compaction {
 
     /// Returns the error for new commands, if the state currently accepts only commands that free up space.
     pub(crate) fn refusal(&self, encoded: &EncodedMachine) -> Option<StoreError> {
-        if self.has_failed {
+        if self.is_stuck(encoded) {
             return Some(invalid::UNSTORABLE_STATE);
         }
         if encoded.state_len() > self.max_bytes {
@@ -220,10 +239,16 @@ impl Compaction {
     }
 
     /// Returns whether to compact: either the commands are large relative to the state, or commands are being
-    /// refused and a new measurement may change that. A failed compaction is retried only after its rest.
+    /// refused and a new measurement may change that.
+    ///
+    /// A failed compaction is retried after its rest. Without a new command, only a disk that has recovered can
+    /// change its outcome, so that retry waits for longer.
     fn is_due(&self, encoded: &EncodedMachine, now: Duration) -> bool {
         let is_resting = now < self.rests_until;
-        if self.is_current(encoded) || (self.has_failed && is_resting) {
+        if self.has_failed {
+            return !is_resting && (!self.is_current(encoded) || now >= self.rests_until + period(encoded));
+        }
+        if self.is_current(encoded) {
             return false;
         }
         let is_large = encoded.commands_len() >= self.command_limit(encoded.state_len());

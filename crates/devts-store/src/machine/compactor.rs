@@ -121,7 +121,7 @@ impl Compactor {
     ) -> Result<(EncodedState, FieldSet), String> {
         let build = || {
             let (mut loaded, in_use) = DecodedMachine::read(self.machine_type, encoded.base())?;
-            loaded.replay(&self.scratch, &self.triage.untraced(), encoded, index)?;
+            loaded.replay(&self.scratch, &self.triage.untraced(), encoded, 0..=index)?;
             Ok((loaded.state, (loaded.timers, loaded.time, in_use)))
         };
         let (state, (timers, time, in_use)) = write_state(self.machine_type, &self.scratch, build, verify)?;

@@ -16,6 +16,7 @@ pub(crate) mod events;
 pub(crate) mod field_set;
 pub(crate) mod fields;
 mod filter;
+pub(crate) mod final_state;
 pub(crate) mod format;
 mod head;
 pub(crate) mod loan;
@@ -28,6 +29,7 @@ pub(crate) mod samples;
 pub(crate) mod served;
 pub(crate) mod state_thread;
 mod state_writer;
+pub(crate) mod stored_sample;
 pub(crate) mod timers;
 pub(crate) mod vocabulary;
 
@@ -89,8 +91,10 @@ use timers::{PendingTimers, Refusals};
 ///
 /// # Upgrades
 ///
-/// States and commands are stored in CBOR, with the names of their fields and variants. After a restart, a
-/// node replays its last commands with the binary that it runs then. So once a store has data:
+/// States and commands are stored in CBOR, with the names of their fields and variants. A graceful stop
+/// stores the state. After a crash, a node replays its last commands with the binary that it runs then, and does
+/// not start if that changes the state. A replica that lags applies them with its own binary too. So once a store
+/// is in production:
 ///
 /// - Never change what a command does. Add a variant instead. Until all nodes know it,
 ///   [`StoreHandle::apply`] returns [`StoreError::NotYet`]. Its first use also waits for nodes that are down.
@@ -195,7 +199,8 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// `HashMap`. Every field that it depends on must be serialized.
     ///
     /// Nodes compare their states about once a minute, large ones less often, and raise an alarm if they
-    /// differ. A node stops only if a majority is known to agree on a different state.
+    /// differ. A node stops only if a majority is known to agree on a different state. If no majority agrees,
+    /// the store refuses commands and linearizable reads until it is restored.
     ///
     /// Encoding the served state blocks the node, so a state above 2 MiB is only encoded for some of these
     /// comparisons. The others use the result of replaying the commands, which can reveal a divergence but
@@ -205,6 +210,7 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     ///
     /// It must not panic. If it does, each node stops with an error at this command. It resumes there once it
     /// runs a corrected binary, or after the command once an operator has set `DEVTS_SKIP` as the error says.
+    /// If the process has another store, a restart that fails here again leaves only this store down.
     fn apply(&mut self, command: Self::Command, at: &mut At) -> Self::Reply;
 
     /// Returns whether a command only removes data. The default is `false`.

@@ -14,6 +14,7 @@ use super::head;
 use super::loan::LendableState;
 use super::occurrences::decode_with_fields;
 use super::state_writer::{encoded_len, write_state};
+use super::stored_sample::StoredSample;
 use super::timers::{PendingTimers, Refusals};
 use crate::compat::head::BaseContents;
 use crate::storage::encoded::{BaseState, EncodedMachine, freed_in_steps};
@@ -21,6 +22,7 @@ use crate::storage::scratch::Scratch;
 use crate::triage::{Suspect, Triage};
 use std::borrow::Cow;
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -102,6 +104,12 @@ impl DecodedMachine {
         Ok(EncodedState { state, timers: self.timers.clone(), time: self.time })
     }
 
+    /// Like [`encode`](Self::encode), but puts a large encoding into a file. This blocks.
+    pub(super) fn write(&self, scratch: &Scratch) -> Result<EncodedState, String> {
+        let (state, ()) = write_state(self.machine_type, scratch, || Ok((&*self.state, ())), |_, _| false)?;
+        Ok(EncodedState { state, timers: self.timers.clone(), time: self.time })
+    }
+
     /// Like [`load`](Self::load), but keeps a replaced base in memory.
     pub(crate) fn of(
         machine_type: MachineType,
@@ -115,6 +123,39 @@ impl DecodedMachine {
     /// The state must not depend on the defaults of the running binary. So if `encoded` has no initial state,
     /// or its base is missing fields of the state, the base is replaced, and the caller must persist it.
     pub(crate) fn load(
+        machine_type: MachineType,
+        scratch: &Scratch,
+        triage: &Triage,
+        encoded: &mut EncodedMachine,
+    ) -> Result<DecodedMachine, String> {
+        let mut loaded = DecodedMachine::load_base(machine_type, scratch, triage, encoded)?;
+        loaded.replay(scratch, triage, encoded, 0..=u64::MAX)?;
+        Ok(loaded)
+    }
+
+    /// Like [`load`](Self::load), and returns `None` if the replay does not reproduce a sample of one of its
+    /// commands.
+    pub(crate) fn load_like(
+        sample: &StoredSample,
+        machine_type: MachineType,
+        scratch: &Scratch,
+        triage: &Triage,
+        encoded: &mut EncodedMachine,
+    ) -> Result<Option<DecodedMachine>, String> {
+        let mut loaded = DecodedMachine::load_base(machine_type, scratch, triage, encoded)?;
+        // These commands have completed before, and a migration among them may take minutes.
+        scratch.activity.unmeasured(|| loaded.replay(scratch, triage, encoded, 0..=sample.index))?;
+        // An operator who gives up a command knows that this changes the state.
+        let has_skipped = loaded.last_skipped > 0;
+        let content = || loaded.write(scratch)?.digest().map(|digest| digest.content);
+        if !has_skipped && content() != Ok(sample.content) {
+            return Ok(None);
+        }
+        loaded.replay(scratch, triage, encoded, sample.index + 1..=u64::MAX)?;
+        Ok(Some(loaded))
+    }
+
+    fn load_base(
         machine_type: MachineType,
         scratch: &Scratch,
         triage: &Triage,
@@ -137,14 +178,13 @@ impl DecodedMachine {
                 .map_err(|why| format!("cannot store the initial state of `{}`: {why}", machine_type.name))?;
             encoded.replace_base(base);
         }
-        let (mut loaded, in_use) = DecodedMachine::read(machine_type, encoded.base())?;
+        let (loaded, in_use) = DecodedMachine::read(machine_type, encoded.base())?;
         if let Some(base) = loaded.base_with_new_fields(scratch, encoded.base(), in_use) {
             encoded.replace_base(base);
         }
         if triage.trace.is_on() {
             triage.trace.mark_batch(u64::MAX); // all are one batch, so that ordinary turns write no mark
         }
-        loaded.replay(scratch, triage, encoded, u64::MAX)?;
         Ok(loaded)
     }
 
@@ -162,8 +202,7 @@ impl DecodedMachine {
         if encoded_len(&*self.state, scratch).ok()? == base.state.len() {
             return None;
         }
-        let (written, ()) =
-            write_state(self.machine_type, scratch, || Ok((&*self.state, ())), |_, _| false).ok()?;
+        let written = self.write(scratch).ok()?.state;
         if written.len() == base.state.len() {
             return None; // unchanged too, but in the human-readable representation
         }
@@ -179,20 +218,25 @@ impl DecodedMachine {
         written.into_checked_base(self.machine_type, scratch, base.index, in_use).ok()
     }
 
-    /// Applies the commands after the base, up to this index.
+    /// Applies the commands after the base that have these indexes. A disk machine replays its commands itself.
     pub(super) fn replay(
         &mut self,
         scratch: &Scratch,
         triage: &Triage,
         encoded: &EncodedMachine,
-        until: u64,
+        indexes: RangeInclusive<u64>,
     ) -> Result<(), String> {
+        if self.machine_type.is_on_disk() {
+            return Ok(());
+        }
         for command in encoded.commands() {
             let (index, value) = command.map_err(|error| error.to_string())?;
-            if index > until {
+            if index > *indexes.end() {
                 break;
             }
-            self.apply(index, &value, triage, None)?;
+            if index >= *indexes.start() {
+                self.apply(index, &value, triage, None)?;
+            }
             scratch.activity.add(value.len());
         }
         Ok(())
@@ -245,19 +289,24 @@ impl DecodedMachine {
         let failed =
             |why: &str, advice: &str| format!("cannot apply command {index} of `{name}`: {why}. {advice}");
         let input = self.next_input(index, value, triage);
-        let input = input.ok_or_else(|| failed("it was written by a newer release of devts", RESUMES))?;
+        let Some(input) = input else {
+            triage.failures.record(index);
+            return Err(failed("it was written by a newer release of devts", RESUMES));
+        };
         let first_timer = || Some(self.timers.iter().next()?.1.command.clone());
         let of_timer = input.command.is_none().then(first_timer).flatten();
         let command = input.command.as_deref().or(of_timer.as_deref()).unwrap_or_default();
         let suspect = Suspect { id: input.id, index, command };
         let mut apply = || catch(|| input.apply_to(&mut *self.state, &mut self.timers, collector));
         let is_traced = triage.trace.isolates(index) && !input.is_skipped;
-        match if is_traced { triage.apply_traced(suspect, apply) } else { apply() } {
-            Ok(Ok(effects)) => Ok((input, effects)),
+        let error = match if is_traced { triage.apply_traced(suspect, apply) } else { apply() } {
+            Ok(Ok(effects)) => return Ok((input, effects)),
             // This binary cannot decode a command that others have applied, so it must not be skipped.
-            Ok(Err(why)) => Err(failed(&why, RESUMES)),
-            Err(message) => Err(failed(&panicked(&message), &triage.advice(suspect))),
-        }
+            Ok(Err(why)) => failed(&why, RESUMES),
+            Err(message) => failed(&panicked(&message), &triage.advice(suspect)),
+        };
+        triage.failures.record(index);
+        Err(error)
     }
 
     /// Decodes a log entry, and advances the time to it.

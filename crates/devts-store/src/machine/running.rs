@@ -6,8 +6,10 @@ use super::callers::Callers;
 use super::check::Verifier;
 use super::compaction::{Compaction, can_encode_in_turn};
 use super::compactor::{Compacted, Compactor, not_reproduced};
+use super::digest::Digest;
 use super::erased::{AnyMachine, MachineType};
 use super::events::announcer::Announcer;
+use super::final_state::FinalState;
 use super::format::catch;
 use super::observers::{Observer, Observers, Scope};
 use super::replay::{DecodedMachine, Effects};
@@ -22,10 +24,11 @@ use crate::storage::encoded::{BaseState, EncodedMachine};
 use crate::storage::scratch::Scratch;
 use crate::support::busy::{Busy, BusyToken};
 use crate::support::hash::hash_bytes;
-use crate::support::logging::warn_throttled;
+use crate::support::logging::{log_line, warn_throttled};
 use crate::triage::Triage;
 use devts::Cluster;
 use devts::toolkit::extension;
+use log::Level;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -136,12 +139,23 @@ impl RunningMachine {
         self.refused_timers
     }
 
-    pub(crate) fn fingerprints(&self) -> [u64; 2] {
-        self.fingerprints
+    pub(crate) fn command_schema(&self) -> u64 {
+        self.fingerprints[0]
+    }
+
+    pub(crate) fn state_schema(&self) -> u64 {
+        self.fingerprints[1]
     }
 
     pub(crate) fn compaction(&self) -> &Compaction {
         &self.compaction
+    }
+
+    /// Describes a state that cannot be stored, for the status and the readiness.
+    pub(crate) fn storage_problem(&self) -> Option<&'static str> {
+        let text = "the state of the machine cannot be stored, so its commands pile up. The log names the value \
+                    to remove";
+        self.compaction.has_failed().then_some(text)
     }
 
     pub(crate) fn set_short_of_space(&mut self, is_short: bool) {
@@ -170,6 +184,31 @@ impl RunningMachine {
             state: self.running.encode(),
             has_diverged: self.has_diverged,
         })
+    }
+
+    /// Encodes the running state, and returns its length with the blocking work that computes its digest.
+    pub(crate) fn encode_for_digest(
+        &self,
+    ) -> Result<(u64, impl FnOnce() -> Result<Digest, String> + Send + use<>), String> {
+        let encoded = self.running.encode()?;
+        Ok((encoded.state.len(), move || encoded.digest()))
+    }
+
+    /// Takes the running state out of a node that will neither apply a command nor serve a read again.
+    pub(crate) fn take_final_state(&mut self) -> FinalState {
+        FinalState { compactor: self.compactor(), running: self.take_running() }
+    }
+
+    /// Drops a state that a failed command may have left half changed, and ends the feeds of its observers.
+    pub(crate) fn abandon(&mut self, node: &Cluster) {
+        discard(node, self.take_running());
+        self.observers = Observers::default();
+        self.announcer.feeds().end_all();
+    }
+
+    fn take_running(&mut self) -> DecodedMachine {
+        self.running.state.reclaim();
+        std::mem::replace(&mut self.running, DecodedMachine::initial(self.machine_type))
     }
 
     pub(crate) fn mark_diverged(&mut self) {
@@ -293,7 +332,10 @@ impl RunningMachine {
             Err(why) => {
                 self.compaction.failed(running.index, running.started, node.now());
                 let name = self.machine_type.name;
-                let text = format!("cannot store the state of `{name}`, so commands are rejected: {why}");
+                let text = format!(
+                    "cannot store the state of `{name}`: {why}. Remove or change that value with a command. Until \
+                     then the node keeps all commands instead, and refuses them once they exceed `MAX_BYTES`"
+                );
                 warn_throttled(node, LOG_TARGET, "state", text);
                 return None;
             }
@@ -301,6 +343,10 @@ impl RunningMachine {
         self.profile = Some(profile);
         if let Some(sample) = sample {
             self.samples.add(running.index, sample);
+        }
+        if self.compaction.has_failed() {
+            let text = format!("the state of `{}` can be stored again", self.machine_type.name);
+            log_line(node, Level::Info, LOG_TARGET, text);
         }
         self.compaction.succeeded(running.index, running.started, node.now());
         if !is_reproduced {

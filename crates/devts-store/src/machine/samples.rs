@@ -41,9 +41,9 @@ impl Samples {
         self.0.push_front((index, sample));
     }
 
-    /// Returns the index of the command after which the newest sample was taken.
-    pub(crate) fn last_index(&self) -> Option<u64> {
-        self.0.front().map(|(index, _)| *index)
+    /// Returns the newest sample, with the index of the command after which it was taken.
+    pub(crate) fn last(&self) -> Option<(u64, Sample)> {
+        self.0.front().copied()
     }
 
     /// Returns the sample of the state after this command, if this node has taken one.

@@ -1,7 +1,7 @@
 //! Makes a backup hold the state that its node serves.
 //!
-//! A backup normally holds an earlier state and the commands after it. If `apply` is not deterministic or
-//! reads a field that is not serialized, replaying those commands would restore another state.
+//! A node stores an earlier state and the commands after it. Replaying those commands would restore another
+//! state if `apply` has been edited since, is not deterministic, or reads a field that is not serialized.
 
 use super::base::EncodedState;
 use super::compactor::{Compacted, Compactor, Source, Task, not_reproduced};
@@ -23,8 +23,7 @@ pub(crate) struct ServedState {
 }
 
 impl ServedState {
-    /// Replaces the content of `encoded` with this state, unless a replay reproduces it. Both must have been
-    /// taken in the same turn.
+    /// Replaces the content of `encoded` with this state. Both must have been taken in the same turn.
     pub(crate) async fn correct(
         self,
         encoded: &mut EncodedMachine,
@@ -53,8 +52,10 @@ impl ServedState {
         .await;
         // If the state cannot be stored, the earlier state and its commands are the only possible backup. The
         // next compaction reports the reason.
-        if let Ok(Compacted { base, is_reproduced: false, .. }) = compared {
-            warn_throttled(node, LOG_TARGET, "replay", not_reproduced(machine_type, index));
+        if let Ok(Compacted { base, is_reproduced, .. }) = compared {
+            if !is_reproduced {
+                warn_throttled(node, LOG_TARGET, "replay", not_reproduced(machine_type, index));
+            }
             encoded.replace_base(base);
         }
         Ok(())

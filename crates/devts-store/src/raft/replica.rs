@@ -16,7 +16,7 @@ use crate::storage::proposal::Proposal;
 use crate::storage::record::{Configuration, DiskId, DurableState, Position, RecoveredState};
 use crate::support::hash::hash_words;
 use acknowledgements::Acknowledgement;
-pub(crate) use apply::{Applied, Effect};
+pub(crate) use apply::{Applied, Effect, apply_stored};
 use broadcasts::Broadcasts;
 pub(crate) use damage::Conflict;
 use devts_proto::sorted::SortedMap;

@@ -3,7 +3,7 @@
 
 use crate::compat::frozen_texts;
 use crate::error::StoreError;
-use crate::error::invalid::{STOPPING, UNKNOWN_QUERY};
+use crate::error::invalid::{STOPPING, STORE_DOWN, UNKNOWN_QUERY};
 use devts::NodeId;
 use devts::errors::RequestError;
 
@@ -27,8 +27,9 @@ pub(super) fn is_fault_of_node(error: &RequestError) -> bool {
     match error {
         Busy { .. } | NotMember { .. } | PeerDown { .. } | PeerRestarted { .. } => true,
         Timeout { .. } | Unreachable { .. } => true,
-        _ => sent_error(error)
-            .is_some_and(|sent| [STOPPING, NoMajority, Stopped, StorageFull, Unknown].contains(&sent)),
+        _ => sent_error(error).is_some_and(|sent| {
+            [STOPPING, STORE_DOWN, NoMajority, Stopped, StorageFull, Unknown].contains(&sent)
+        }),
     }
 }
 

@@ -3,9 +3,15 @@
 //! A node stops only on evidence about the states that are being served: its own, and that of a majority. The
 //! digest of a large state in memory comes from a replay instead. If `apply` is not deterministic, a replay
 //! says nothing about the served state, so a difference there stops no node.
+//!
+//! A store whose voters are [split](is_split) refuses calls instead. Replays count for that, because they
+//! differ only if the states cannot be trusted either.
 
 use crate::machine::samples::Sample;
+use crate::raft::quorum::quorum_of;
+use crate::raft::voters::MIN_RESILIENT;
 use crate::storage::record::DiskId;
+use std::collections::BTreeSet;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
@@ -47,20 +53,37 @@ pub(crate) fn judge(
     }
 }
 
+/// Returns whether no majority of the voters can agree: each of them has a sample, and no quorum has equal ones.
+///
+/// One odd or absent replica is never enough for that. With two voters it would be, so they are exempt.
+pub(crate) fn is_split(samples: &[(DiskId, Sample)], voters: &BTreeSet<DiskId>) -> bool {
+    let of_voters = samples.iter().filter(|(disk, _)| voters.contains(disk));
+    let contents = Vec::from_iter(of_voters.map(|(_, sample)| sample.digest.content));
+    let count = |content: &u64| contents.iter().filter(|other| *other == content).count();
+    voters.len() >= MIN_RESILIENT
+        && contents.len() == voters.len()
+        && contents.iter().all(|content| count(content) < quorum_of(voters.len()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::Verdict::{AllAgree, InMajority, Outvoted, Undecided};
     use super::*;
     use crate::machine::digest::Digest;
 
-    /// Judges for the first disk. The first three disks vote. A lowercase letter is the result of a replay.
-    fn verdict(states: &str) -> Verdict {
+    /// A lowercase letter is the result of a replay.
+    fn samples(states: &str) -> Vec<(DiskId, Sample)> {
         let sample = |state: u8| Sample {
             digest: Digest { content: state.to_ascii_uppercase().into(), order: 0 },
             is_served: state.is_ascii_uppercase(),
             tag: 0,
         };
-        let samples: Vec<_> = (0..).zip(states.bytes().map(sample)).collect();
+        (0..).zip(states.bytes().map(sample)).collect()
+    }
+
+    /// Judges for the first disk. The first three disks vote.
+    fn verdict(states: &str) -> Verdict {
+        let samples = samples(states);
         judge(samples[0].1, &samples, |has| (0..3).filter(|disk| has(*disk)).count() >= 2)
     }
 
@@ -73,6 +96,17 @@ mod tests {
     #[test]
     fn voters_do_not_outvote_as_many_other_replicas() {
         assert_eq!(["ABBA", "ABBAA", "ABBAB"].map(verdict), [Undecided, Undecided, Outvoted]);
+    }
+
+    #[test]
+    fn store_is_split_only_if_every_voter_has_a_sample_and_no_quorum_agrees() {
+        let is_split = |(states, voters)| is_split(&samples(states), &(0..voters).collect());
+        assert_eq!(
+            [("ABC", 3), ("abc", 3), ("ABCAA", 3), ("AABB", 4), ("AABBC", 5)].map(is_split),
+            [true; 5]
+        );
+        let harmless = [("AaB", 3), ("AB", 3), ("AB", 2), ("AB", 1), ("AAAB", 4), ("AAABC", 5), ("ABCD", 5)];
+        assert_eq!(harmless.map(is_split), [false; 7]);
     }
 
     #[test]

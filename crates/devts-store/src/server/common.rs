@@ -6,6 +6,7 @@ use super::health::disk_errors::DiskErrors;
 use super::health::readiness::Readiness;
 use super::host::Host;
 use super::leadership::leader_feed::LeaderFeed;
+use super::life_cycle::down::Down;
 use super::life_cycle::notes::NoteWriter;
 use super::life_cycle::restore::downloads::Downloads;
 use super::life_cycle::restore::replace::Replacement;
@@ -80,6 +81,8 @@ pub(super) struct Common {
     pub(super) transfer: Weak<Transfer>,
     pub(super) note_writer: NoteWriter,
     pub(super) departure: Departure,
+    /// Set for good when the store goes down.
+    pub(super) down: Option<Down>,
     /// The index up to which the Raft log was committed and durable when the disk failed, until it is
     /// reopened.
     pub(super) index_before_failure: u64,
@@ -118,6 +121,7 @@ impl Common {
             transfer: Weak::new(),
             note_writer,
             departure: Departure::default(),
+            down: None,
             index_before_failure: 0,
             lateness: Lateness::default(),
             latencies: Latencies::default(),

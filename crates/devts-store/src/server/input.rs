@@ -23,6 +23,7 @@ impl Server {
             member.review_supplies(&self.common, cx.now());
             member.persistence.review_horizon(&member.replica);
         }
+        self.review_down_store(cx);
         self.review_disk_errors(cx);
         self.track_interruption(cx);
         self.review_membership(cx);
@@ -44,6 +45,8 @@ impl Server {
         self.publish_leader(cx);
         if let Some(member) = self.phase.member_mut() {
             member.review_progress(&self.common, cx);
+            member.review_stored_sample(&self.common, cx);
+            self.common.note_writer.look_for_other_store(cx);
             self.common.note_writer.save_if_due(member, &self.common.directory, cx);
         }
         self.review_triage(cx);

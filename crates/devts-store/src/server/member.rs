@@ -5,6 +5,7 @@ use super::context::Cx;
 use super::leadership::Leadership;
 use super::life_cycle::epoch::{Epoch, MemberTurn};
 use super::life_cycle::known::Known;
+use super::machine::sample_writer::SampleWriter;
 use super::machine::slices::Slices;
 use super::peers::Peers;
 use super::persistence::Persistence;
@@ -28,6 +29,9 @@ pub(super) struct Member {
     pub(super) replica: Replica,
     pub(super) applying: Slices,
     pub(super) restart: Restart,
+    /// The last command that is part of the state which the disk held when this phase started.
+    pub(super) initial_base: u64,
+    pub(super) sample_writer: SampleWriter,
 
     // The parts, whose fields are private.
     pub(super) persistence: Persistence,
@@ -58,6 +62,7 @@ impl Member {
             Origin::Disk(retained) => (Peers::of_reopened_disk(&replica, remembered), Some(retained)),
             Origin::Bootstrap => (Peers::of_new_disk(remembered), None),
         };
+        let initial_base = replica.map().machine.base().index;
         Member {
             epoch: Epoch::default(),
             state_epoch: Epoch::default(),
@@ -66,6 +71,8 @@ impl Member {
             replica,
             applying: Slices::default(),
             restart: Restart::default(),
+            initial_base,
+            sample_writer: SampleWriter::new(initial_base),
             leadership: Leadership::default(),
             peers,
             transfers: Transfers::default(),

@@ -38,6 +38,8 @@ pub(crate) mod snapshots;
 mod status;
 
 use crate::disk_machine::erased::AnyDiskMachine;
+use crate::error::StoreError;
+use crate::error::invalid::{SPLIT, STORE_DOWN};
 use crate::id::store_id;
 use crate::lease_state::jobs::ScheduledJobs;
 use crate::lease_state::ownership::Ownership;
@@ -135,6 +137,12 @@ impl Server {
 
     pub(crate) fn is_superseded(&self) -> bool {
         self.phase.known().is_superseded()
+    }
+
+    /// Returns the error for the commands, writes and linearizable reads of users, if only an operator can make
+    /// the store accept them again. Leases and backups do not depend on this.
+    pub(crate) fn refusal(&self) -> Option<StoreError> {
+        self.common.down.as_ref().map(|_| STORE_DOWN).or(self.phase.known().is_split().then_some(SPLIT))
     }
 
     pub(crate) fn is_disk_full(&self) -> bool {

@@ -13,6 +13,7 @@ pub(crate) struct Activity(Arc<Shared>);
 struct Shared {
     bytes: AtomicU64,
     is_waiting_for_lock: AtomicBool,
+    is_unmeasured: AtomicBool,
 }
 
 impl Activity {
@@ -32,6 +33,18 @@ impl Activity {
     /// Returns whether the latest attempt to lock a watched disk found that another node holds the lock.
     pub(crate) fn is_waiting_for_lock(&self) -> bool {
         self.0.is_waiting_for_lock.load(Relaxed)
+    }
+
+    /// Runs work that may take any time without processing a byte, and so never counts as stalled.
+    pub(crate) fn unmeasured<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.0.is_unmeasured.store(true, Relaxed);
+        let output = work();
+        self.0.is_unmeasured.store(false, Relaxed);
+        output
+    }
+
+    pub(crate) fn is_unmeasured(&self) -> bool {
+        self.0.is_unmeasured.load(Relaxed)
     }
 
     /// Wraps a reader so that its reads count.

@@ -5,6 +5,7 @@ pub(crate) mod appender;
 pub(crate) mod archive;
 pub(crate) mod backup;
 pub(crate) mod blob;
+pub(crate) mod checked_file;
 pub(crate) mod discard;
 pub(crate) mod encoded;
 pub(crate) mod excerpt;

@@ -1,16 +1,18 @@
 //! Helps an operator past a command that no replica can apply.
 //!
 //! Consensus copies such a command to every replica, and each fails on it at every start. This module names
-//! the command and saves a copy of it. [`trace`] finds it if it ends the process, and [`skips`] has the
-//! commands that the operator has then given up.
+//! the command and saves a copy of it. [`trace`] finds it if it ends the process, [`failures`] notices that a
+//! restart has not helped, and [`skips`] has the commands that the operator has then given up.
 //!
 //! No command is skipped without the operator, because a bad release can fail on a command that was
 //! acknowledged long ago.
 
+pub(crate) mod failures;
 pub(crate) mod skips;
 pub(crate) mod trace;
 
 use devts::rt::Disk;
+use failures::Failures;
 use skips::Skips;
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -34,12 +36,18 @@ pub(crate) struct Suspect<'a> {
 pub(crate) struct Triage {
     pub(crate) skips: Skips,
     pub(crate) trace: Trace,
+    pub(crate) failures: Failures,
     directory: Option<(PathBuf, Arc<dyn Disk>)>,
 }
 
 impl Triage {
     pub(crate) fn new(path: PathBuf, disk: Arc<dyn Disk>) -> Triage {
-        Triage { skips: Skips::default(), trace: Trace::new(disk.clone()), directory: Some((path, disk)) }
+        Triage {
+            skips: Skips::default(),
+            trace: Trace::new(disk.clone()),
+            failures: Failures::new(disk.clone()),
+            directory: Some((path, disk)),
+        }
     }
 
     /// Returns a handle for a replay in the background. The trace follows only the state that serves callers.

@@ -46,6 +46,11 @@ impl Watchers {
         self.listeners[Namespace::of(&prefix) as usize].listen(prefix)
     }
 
+    /// Ends the feeds of users after their buffered items. Those of leases last as long as the node.
+    pub(crate) fn end_feeds_of_users(&mut self) {
+        self.listeners[Namespace::Users as usize] = Listeners::new(FEED_BYTES);
+    }
+
     /// Returns the index up to which the watchers have been notified.
     pub(crate) fn notified(&self) -> u64 {
         self.notified

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use devts::Result;
 use devts_fixtures::store::hosts::{start, start_all, stop_all, with_hosts};
-use devts_fixtures::{SECOND, logs};
-use devts_store::{At, Machine, StoreError, StoreHandle};
+use devts_fixtures::{SECOND, gauge, logs};
+use devts_store::{At, Machine, StoreHandle};
 use futures_util::future::try_join3;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -118,7 +118,7 @@ fn large_state_that_changes_when_it_is_decoded_is_not_stored() {
         stores[0].apply(Change::ChargeWholeAmount).await?;
         world.sleep(SAMPLE).await;
         assert_eq!(logs::count("it changes when it is serialized and deserialized"), 3);
-        assert!(matches!(stores[0].apply(Change::Charge).await, Err(StoreError::Invalid { .. })));
+        assert_eq!(gauge(stores[0].node(), "devts_store_state_unstorable").await, Some(1));
         stop_all(&stores).await
     });
 }

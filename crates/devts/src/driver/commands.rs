@@ -104,6 +104,11 @@ impl Driver {
             Command::Stats(tx) => tx.send(self.stats(now)),
             Command::Why { node, tx } => tx.send(self.why(now, node)),
             Command::Stop => self.begin_stop(now),
+            Command::ExtendStop(time) => {
+                if let Some(stopping) = &mut self.stopping {
+                    stopping.deadline = stopping.deadline.max(now + time);
+                }
+            }
             Command::Drained => self.note_drained(now),
         }
     }

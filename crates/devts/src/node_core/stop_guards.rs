@@ -3,6 +3,7 @@
 use super::grace::{Grace, Phase, Purpose};
 use super::stop_deadline::{LEAVE, LeaveTimeouts};
 use super::{Cause, Core, turn};
+use crate::queues::command::Command;
 use crate::sync::lock;
 use log::Level;
 use std::sync::Arc;
@@ -121,6 +122,15 @@ impl Core {
 
     pub(crate) fn leave_timeouts(&self) -> LeaveTimeouts {
         LeaveTimeouts::new(self.config.stop_timeout, lock(&self.lifecycle).grace.time_to_leave)
+    }
+
+    /// Gives the `stopping` hook as much of the `wanted` time as fits into the deadline of the stop, and
+    /// returns that time. The reserve for leaving stays with the other nodes of the process.
+    pub(crate) fn extend_stop(&self, wanted: Duration) -> Duration {
+        let flush = self.leave_timeouts().flush;
+        let granted = wanted.min(self.until_stop_deadline().saturating_sub(LEAVE).max(flush / 2));
+        self.command_now(Command::ExtendStop(granted + flush / 4));
+        granted
     }
 
     /// Returns the id of this node's task that is running on the current thread, if any.

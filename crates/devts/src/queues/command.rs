@@ -15,6 +15,7 @@ use devts_proto::{Instant, Life, NodeId, RequestId};
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// A body buffer that has grown beyond this, because of one large message, is shrunk after use.
 const KEPT_CAPACITY: usize = 4 << 20;
@@ -174,6 +175,8 @@ pub(crate) enum Command {
     },
     /// Starts the shutdown. The node leaves the cluster once dispatch has exited, or at the deadline.
     Stop,
+    /// The `stopping` hook may need this much longer.
+    ExtendStop(Duration),
     /// Dispatch has exited.
     Drained,
 }
@@ -182,10 +185,17 @@ impl Command {
     /// Returns whether the command may overtake events that are waiting for their fsync. This is safe for
     /// commands that send peers no results of handlers, since those results could be lost in a crash.
     pub(crate) fn is_urgent(&self) -> bool {
-        use Command::{DiskFullChanged, Drained, Query, Stats, Stop, UrgentReply, Why};
+        use Command::{DiskFullChanged, Drained, ExtendStop, Query, Stats, Stop, UrgentReply, Why};
         matches!(
             self,
-            UrgentReply { .. } | DiskFullChanged | Query { .. } | Stats(_) | Why { .. } | Stop | Drained
+            UrgentReply { .. }
+                | DiskFullChanged
+                | Query { .. }
+                | Stats(_)
+                | Why { .. }
+                | Stop
+                | ExtendStop(_)
+                | Drained
         )
     }
 }

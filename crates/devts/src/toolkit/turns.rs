@@ -4,6 +4,7 @@ use crate::api::cluster::Cluster;
 use crate::api::context::Context;
 use crate::api::handle::{NodeHandle, TurnError};
 use crate::node_core::turn::{TurnMarker, marked, timed_with_advice, yield_now};
+use std::time::Duration;
 
 /// Fails as [`NodeHandle::with`] would before it queues its closure.
 ///
@@ -28,6 +29,12 @@ pub fn post_turn<N: Send + 'static>(
 /// fails instead.
 pub fn as_turn<T>(node: &Cluster, run: impl FnOnce() -> T) -> T {
     marked(TurnMarker::new(&node.core), run)
+}
+
+/// Lets the rest of a `stopping` hook exceed `stop_timeout`, within the deadline of the stop. Returns how much
+/// of the `wanted` time the hook may use.
+pub fn extend_stop(node: &Cluster, wanted: Duration) -> Duration {
+    node.core.extend_stop(wanted)
 }
 
 /// Sets the name under which the rest of the running turn is logged if it is slow.

@@ -89,6 +89,10 @@ impl DiskMachine for Cache {
         transaction.open_table(POSITION)?.insert((), position)?;
         Ok(transaction.commit()?)
     }
+
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        Ok(None)
+    }
 }
 
 pub(crate) type CacheStore = StoreHandle<OnDisk<Cache>>;

@@ -75,4 +75,8 @@ impl DiskMachine for NoEngine {
         self.position = Some(position.into());
         Ok(())
     }
+
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        Ok(None)
+    }
 }

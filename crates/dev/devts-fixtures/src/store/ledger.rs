@@ -176,4 +176,8 @@ impl<C: Command> DiskMachine for Release<C> {
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
         self.0.install(snapshot, position)
     }
+
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        Ok(None)
+    }
 }

@@ -16,6 +16,7 @@ mod incidents;
 mod kept_id;
 mod maps;
 #[path = "../../data/services/writer/notes.rs"]
+#[allow(unexpected_cfgs, reason = "the writer has a feature for each earlier release")]
 mod notes;
 #[path = "../../data/services/writer/own_data.rs"]
 mod own_data;

@@ -5,7 +5,7 @@ use crate::storage::blob::Blob;
 use crate::storage::encoded::BaseState;
 use crate::storage::map::{Map, Namespace, Write, WriteOutcome};
 use crate::storage::proposal::{Command, Proposal};
-use crate::storage::record::Position;
+use crate::storage::record::{Entry, Position, RecoveredState};
 use bytes::Bytes;
 use noraft::{LogEntry, LogIndex};
 use std::collections::BTreeMap;
@@ -97,6 +97,32 @@ impl Replica {
             self.raft.log().entries().get_entry(LogIndex::new(index)) == Some(LogEntry::Command);
         (position, has_proposal.then(|| self.proposals.get(position).clone()))
     }
+}
+
+/// Applies the entries up to `index` to the map of a journal that has just been read, as if it had a checkpoint
+/// there. `applied` is an entry from that index on which this disk has applied before.
+///
+/// Returns `false` and changes nothing if the log has lost that entry.
+pub(crate) fn apply_stored(stored: &mut RecoveredState, index: u64, applied: Position) -> bool {
+    let saved = &mut stored.saved;
+    let mut term = saved.start.term;
+    let entries = saved.entries.iter().zip(saved.start.index + 1..).map(move |(entry, index)| {
+        if let Entry::Term(next) = entry {
+            term = *next;
+        }
+        (entry, Position { term, index })
+    });
+    if applied.index > saved.start.index && !entries.clone().any(|(_, position)| position == applied) {
+        return false;
+    }
+    for (entry, position) in entries.filter(|(_, at)| (saved.applied + 1..=index).contains(&at.index)) {
+        if let Entry::Proposal(proposal) = entry {
+            apply(&mut saved.map, proposal.clone(), position);
+        }
+    }
+    saved.applied = saved.applied.max(index);
+    stored.committed = stored.committed.max(index);
+    true
 }
 
 fn apply(map: &mut Map, proposal: Proposal, position: Position) -> Effect {

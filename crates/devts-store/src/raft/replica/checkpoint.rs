@@ -150,6 +150,12 @@ impl Replica {
         self.saved(needed.unwrap_or(self.applied).min(self.applied))
     }
 
+    /// Like [`checkpoint`](Replica::checkpoint), for a node that stops. It does not know what its peers will
+    /// be missing when it returns, so it keeps all entries that it has in memory.
+    pub(crate) fn last_checkpoint(&self) -> DurableState {
+        self.saved(self.log_start())
+    }
+
     /// Returns the lowest index after which a checkpoint may start its log, given the limits in [`KEPT`].
     fn oldest_kept(&self) -> u64 {
         let most = KEPT.0;

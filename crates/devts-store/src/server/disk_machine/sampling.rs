@@ -173,7 +173,7 @@ impl Server {
                 sampler.end_scan(None, cx);
                 if !was_declined {
                     let text = "the replicas are not compared, so a difference between them stays unnoticed: \
-                                implement `DiskMachine::snapshot_to_compare`";
+                                `DiskMachine::snapshot_to_compare` returns `None`";
                     log_line(cx, Level::Warn, LOG_TARGET, text);
                 }
             }

@@ -46,6 +46,10 @@ impl Worker {
         self.jobs.is_idle() && self.is_backlog_awaited()
     }
 
+    pub(in crate::server) fn fail_waiters(&self, error: &StoreError) {
+        self.waiters.fail_all(error);
+    }
+
     /// Wakes the callers whose command the machine has applied, and fails those that wait in vain.
     pub(super) fn wake_waiters(&self, member: &Member) {
         let Some(first) = self.waiters.first() else { return };

@@ -1,4 +1,4 @@
-//! The health of a node whose disk has failed, and cannot be reopened.
+//! The health of a node whose disk has failed and cannot be reopened, or whose store is down.
 //!
 //! Such a node has no replica and no monitor, but it stays in the view. Its peers would take its silence for
 //! health, so they would rely on its vote and never give that to a spare. So it reports the same states as a
@@ -27,6 +27,9 @@ impl Server {
         if let Some(member) = self.phase.member() {
             return member.health.diagnosis();
         }
+        if self.common.down.is_some() {
+            return State::Failed;
+        }
         match self.common.disk_errors.filter(|_| self.phase.closure() == Some(Closure::Failed)) {
             None => State::Well,
             Some(errors) if errors.seen_at < errors.since + STALLS_AFTER => State::Behind,
@@ -36,7 +39,7 @@ impl Server {
 
     /// Reports a failed disk to the peers. The replica's first report after the reopening replaces that.
     pub(in crate::server) fn review_disk_errors(&mut self, cx: &Cx) {
-        if self.phase.closure() != Some(Closure::Failed) {
+        if !matches!(self.phase.closure(), Some(Closure::Failed | Closure::Down)) {
             return;
         }
         let now = cx.now();

@@ -90,6 +90,9 @@ impl Server {
 
     /// An election does not affect readiness, because calls wait for it.
     pub(in crate::server) fn objection(&self, cx: &Cx) -> Option<Objection> {
+        if let Some(down) = &self.common.down {
+            return Some(down.objection());
+        }
         if let Some(reason) = self.own_problem(cx) {
             return Some(Objection { reason, can_serve: self.shares_full_disk(cx) });
         }
@@ -175,11 +178,13 @@ impl Server {
     fn unavailability(&self, cx: &Cx) -> Option<String> {
         let readiness = &self.common.readiness;
         let member = self.phase.member();
-        Some(if let Some(hang) = member.and_then(|member| member.hang(&self.common, cx.now())) {
+        Some(if let Some(split) = self.phase.known().split.alarm() {
+            split
+        } else if let Some(hang) = member.and_then(|member| member.hang(&self.common, cx.now())) {
             // A slow command delays all nodes, so it must not take them out of the load balancer.
             hang.into()
         } else if readiness.has_caught_up {
-            member?.persistence.volume().problem()?.into()
+            member?.persistence.volume().problem().or(self.common.machine.storage_problem())?.into()
         } else if self.phase.closure() == Some(Closure::Restoring) {
             "the store is being restored".into()
         } else if self.phase.known().rollback.is_abstaining() {

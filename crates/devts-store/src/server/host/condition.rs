@@ -45,7 +45,8 @@ impl Host {
             Kind::Memory => {
                 let period = compaction::period(&replica.map().machine);
                 let is_in_progress = machine.is_compacting();
-                Some(Sampling { period, needed_period: period, is_in_progress, failure: None })
+                let failure = machine.storage_problem().map(String::from);
+                Some(Sampling { period, needed_period: period, is_in_progress, failure })
             }
             Kind::Disk(worker) => worker.sampling(),
         }

@@ -16,6 +16,7 @@ use super::context::Cx;
 use super::disk_machine::Worker;
 use super::member::Member;
 use crate::disk_machine::erased::AnyDiskMachine;
+use crate::error::StoreError;
 use crate::machine::erased::MachineType;
 use crate::machine::running::RunningMachine;
 use crate::raft::message::Packet;
@@ -149,6 +150,11 @@ impl Host {
         if let Some(worker) = self.disk_mut() {
             worker.forget_history();
         }
+    }
+
+    /// Fails the tasks that wait for a machine on another thread.
+    pub(super) fn fail_waiters(&self, error: &StoreError) {
+        self.disk().into_iter().for_each(|worker| worker.fail_waiters(error));
     }
 
     /// Returns as much of a Raft message as the machine can keep up with.

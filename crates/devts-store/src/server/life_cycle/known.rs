@@ -10,6 +10,7 @@ use crate::raft::members::Members;
 use crate::rules::rival::Rival;
 use crate::server::context::Cx;
 use crate::server::machine::divergence::Comparisons;
+use crate::server::machine::split::Split;
 use crate::server::peers::abstention::Rollback;
 use crate::server::proposals::upgrades::Upgrade;
 use crate::storage::record::DiskId;
@@ -32,6 +33,7 @@ pub(in crate::server) struct Known {
     pub(in crate::server) vocabulary: Vocabulary,
     pub(in crate::server) upgrade: Upgrade,
     pub(in crate::server) comparisons: Comparisons,
+    pub(in crate::server) split: Split,
 }
 
 impl Known {
@@ -47,12 +49,17 @@ impl Known {
             vocabulary: Vocabulary::new(machine_type, notes.map(|notes| notes.established.clone())),
             upgrade: Upgrade::default(),
             comparisons: Comparisons::default(),
+            split: Split::new(notes.and_then(|notes| notes.split)),
         }
     }
 
     /// Returns a description of a disk for log lines.
     pub(in crate::server) fn name(&self, disk: DiskId) -> String {
         if disk == self.me { "this node".into() } else { self.members.name(disk) }
+    }
+
+    pub(in crate::server) fn is_split(&self) -> bool {
+        self.split.index().is_some()
     }
 
     /// Returns whether a node of this kind is in the view, but has not introduced its disk yet.

@@ -58,6 +58,9 @@ pub(in crate::server) fn watch_loading<F: Future>(
                 return Ok(output);
             }
             watch.observe(activity.bytes(), node.now());
+            if activity.is_unmeasured() {
+                watch.restart(node.now());
+            }
             if activity.is_waiting_for_lock() {
                 // Each retry reads the manifest. Neither those bytes nor the wait count as loading.
                 bytes_of_retries = activity.bytes() - initial_bytes;

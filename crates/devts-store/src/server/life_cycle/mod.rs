@@ -10,9 +10,11 @@
 //! | `Blank` or `Member` | `Closed` | A restore replaces the data: [`Server::restore`] |
 //! | `Blank` | `Closed` | An operator has chosen its files: [`Server::reopen_blank_disk`] |
 //! | any | `Closed`, for good | The node stops with an error: [`Server::on_fault`] |
+//! | any | `Closed`, for good | A command has failed again, beside another store: [`Server::stay_down`] |
 
 mod clones;
 pub(super) mod diverged;
+pub(super) mod down;
 pub(super) mod epoch;
 pub(crate) mod founding;
 pub(super) mod known;
@@ -89,7 +91,9 @@ impl Server {
             if opened.has_had_leader() && is_data_foreign(cx) {
                 return Err(Error::msg(with_store_name(cx, foreign_data(&self.common.directory))));
             }
-            self.on_opened(opened, cx).map_err(|why| Error::msg(with_store_name(cx, why)))?;
+            if let Err(why) = self.on_opened(opened, cx) {
+                return self.stay_down(why, cx).map_err(|why| Error::msg(with_store_name(cx, why)));
+            }
             name_turn(cx, "contacting the store's peers");
             self.check_for_original(cx).await?;
             self.check_for_unused_backups(cx).await?;
@@ -110,6 +114,7 @@ impl Server {
     fn on_opened(&mut self, opened: Opened, cx: &mut Cx) -> Result<(), String> {
         opened.log_contents(&self.common.directory, cx);
         let Opened { mut journal, contents, remembered, notes, found_backup, .. } = opened;
+        self.common.note_writer.on_opened(notes.as_ref());
         let contents = contents?;
         let mut known = self.leave_phase(cx);
         let end_of_log = match &contents {
@@ -226,6 +231,7 @@ impl Server {
                 self.reopen_after(REOPEN_DELAY, cx);
             }
             Fault::Halt(why) => {
+                let Err(why) = self.stay_down(why, cx) else { return };
                 // In this order, so that a caller that gets `Stopped` finds the node failed.
                 cx.stop_with_error(with_store_name(cx, why));
                 self.close(Closure::Halted, cx);

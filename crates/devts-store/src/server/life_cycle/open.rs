@@ -6,7 +6,8 @@ use super::phase::Backup;
 use super::restore::replace::{FoundBackup, Source};
 use crate::machine::erased::MachineType;
 use crate::machine::replay::DecodedMachine;
-use crate::raft::replica::Replica;
+use crate::machine::stored_sample::{self, StoredSample};
+use crate::raft::replica::{Replica, apply_stored};
 use crate::rules::disk_id::NewDiskId;
 use crate::server::common::{Common, Directory};
 use crate::server::context::Cx;
@@ -39,6 +40,8 @@ pub(in crate::server) struct Opened {
     pub(in crate::server) remembered: Remembered,
     /// Whether the disk has got a new id, because its journal had become empty.
     has_lost_log: bool,
+    /// Whether the stored sample is from a binary with another type of state.
+    is_replay_unchecked: bool,
     pub(in crate::server) notes: Option<Notes>,
     pub(in crate::server) found_backup: Option<FoundBackup>,
 }
@@ -67,6 +70,7 @@ pub(in crate::server) fn open_when_unlocked(
     let scratch = common.machine.scratch.clone();
     let opener = Opener {
         machine_type: common.machine_type,
+        state_schema: common.machine.state_schema(),
         disk: scratch.activity.watch(common.directory.disk.clone()),
         directory: common.directory.clone(),
         scratch,
@@ -89,6 +93,7 @@ fn draw_disk_id(common: &Common, cx: &mut Cx) -> NewDiskId {
 #[derive(Clone)]
 struct Opener {
     machine_type: MachineType,
+    state_schema: u64,
     disk: Arc<dyn Disk>,
     directory: Directory,
     scratch: Scratch,
@@ -141,10 +146,14 @@ impl Opener {
         self.triage.trace.start(if stored.is_some() { last_index } else { u64::MAX }); // a backup has no log
         let diverged = Mark::Diverged.check(&self.directory, stored.is_some() && !self.has_new_files)?;
         let refusal = diverged.or(Mark::Copy.check(&self.directory, stored.is_some())?);
+        let base = stored.as_ref().map_or(u64::MAX, |stored| stored.saved.map.machine.base().index);
+        let sample = StoredSample::load(&**disk, me)?.filter(|sample| sample.index > base);
+        let is_replay_unchecked = sample.is_some_and(|sample| sample.schema != self.state_schema);
+        let sample = sample.filter(|_| !is_replay_unchecked);
         let contents = match (refusal, stored, archive.zip(name)) {
             (Some(why), ..) => Err(why),
             (None, Some(mut stored), _) => {
-                self.load(&mut journal, &mut stored).map(|loaded| Contents::Replica {
+                self.load(&mut journal, &mut stored, sample).map(|loaded| Contents::Replica {
                     replica: Box::new(Replica::restart(me, stored, logged)),
                     loaded: Box::new(loaded),
                     retained,
@@ -161,13 +170,21 @@ impl Opener {
             }
             _ => None,
         };
-        Ok(Opened { journal, contents, remembered, has_lost_log: false, notes, found_backup })
+        Ok(Opened {
+            journal,
+            contents,
+            remembered,
+            has_lost_log: false,
+            is_replay_unchecked,
+            notes,
+            found_backup,
+        })
     }
 
     fn load_backup(&self, archive: &Archive, name: &str) -> Result<Contents, String> {
         let mut data =
             backup::select(archive, self.machine_type.kind).map_err(|why| format!("`{name}` {why}"))?;
-        let loaded = self.decode(&mut data.map.machine)?;
+        let loaded = self.decode(&mut data.map.machine, None)?;
         let index = data.index;
         let other_kinds = std::mem::take(&mut data.other_kinds);
         let backup = Backup { image: data.image.take(), saved: data.restore(self.wall), loaded, other_kinds };
@@ -176,9 +193,17 @@ impl Opener {
 
     /// Decodes the stored state machine. If that filled in defaults from this binary, persists the result so
     /// that they cannot change later.
-    fn load(&self, journal: &mut Journal, stored: &mut RecoveredState) -> Result<DecodedMachine, String> {
+    ///
+    /// The entries up to a sample are applied here, so that no caller sees a state that has not been checked.
+    fn load(
+        &self,
+        journal: &mut Journal,
+        stored: &mut RecoveredState,
+        sample: Option<StoredSample>,
+    ) -> Result<DecodedMachine, String> {
         let head = stored.saved.map.machine.base().head.clone();
-        let loaded = self.decode(&mut stored.saved.map.machine)?;
+        let sample = sample.filter(|sample| apply_stored(stored, sample.index, sample.applied));
+        let loaded = self.decode(&mut stored.saved.map.machine, sample)?;
         if stored.saved.map.machine.base().head != head {
             // On a full disk the records stay buffered, and the next commit retries them.
             if let Err(error) = rewrite(journal, stored)
@@ -192,9 +217,26 @@ impl Opener {
 
     /// Decodes a state machine, and detaches it from the checkpoint or backup that it was found in. That file
     /// may be replaced, and its checksum cannot verify later reads of a part.
-    fn decode(&self, encoded: &mut EncodedMachine) -> Result<DecodedMachine, String> {
-        encoded.move_to(&self.scratch).map_err(|error| format!("cannot read the stored state: {error}"))?;
-        DecodedMachine::load(self.machine_type, &self.scratch, &self.triage, encoded)
+    fn decode(
+        &self,
+        encoded: &mut EncodedMachine,
+        sample: Option<StoredSample>,
+    ) -> Result<DecodedMachine, String> {
+        let Opener { machine_type, scratch, triage, .. } = self;
+        encoded.move_to(scratch).map_err(|error| format!("cannot read the stored state: {error}"))?;
+        let Some(sample) = sample else {
+            return DecodedMachine::load(*machine_type, scratch, triage, encoded);
+        };
+        DecodedMachine::load_like(&sample, *machine_type, scratch, triage, encoded)?.ok_or_else(|| {
+            format!(
+                "replaying the commands up to {} gives another state than this node had before it was killed or \
+                 failed, so it does not start. `apply` has been edited, or is not deterministic. To keep the \
+                 earlier state, start the previous binary and stop it gracefully. If other replicas serve the \
+                 store, you can move this one's directory away instead. To accept the replay, delete {}",
+                sample.index,
+                self.directory.path.join(stored_sample::FILE).display()
+            )
+        })
     }
 }
 
@@ -208,6 +250,11 @@ impl Opened {
         if self.has_lost_log {
             let text = "this node's disk holds less than it had acknowledged: its Raft log is empty. The node \
                         continues as a new one. Check the disk";
+            log_line(cx, Level::Warn, "devts", text);
+        }
+        if self.is_replay_unchecked {
+            let text = "this node replays its last commands because it was not stopped gracefully. The type of the \
+                        state has changed since, so it cannot check that this gives the same state";
             log_line(cx, Level::Warn, "devts", text);
         }
         let summary = match &self.contents {

@@ -40,6 +40,8 @@ pub(in crate::server) enum Closure {
     Restoring,
     /// The node is stopping with an error. No phase follows.
     Halted,
+    /// The store stays [down](super::down) while its node runs. No phase follows.
+    Down,
 }
 
 /// The disk is open, and belongs to no store yet.

@@ -1,6 +1,7 @@
 //! Compares the samples of the replicas, and raises an alarm if they differ or cannot be compared.
 //!
-//! [`rules::comparison`](crate::rules::comparison) decides whether this node stops.
+//! [`rules::comparison`](crate::rules::comparison) decides whether this node stops, and whether the store is
+//! [split](super::split).
 
 use crate::machine::samples::Sample;
 use crate::rules::comparison::{Verdict, judge};
@@ -92,6 +93,10 @@ impl Member {
         );
         let is_complete = peers.len() == self.present_peers().len();
         let samples = [peers, vec![(self.known.me, local)]].concat();
+        self.look_for_split(index, &samples, cx);
+        if self.known.is_split() {
+            return Ok(()); // the operator chooses the state, so no replica is outvoted any more
+        }
         let advice = match judge(local, &samples, |has| self.replica.is_quorum(has)) {
             Verdict::AllAgree => return Ok(()),
             Verdict::InMajority => "This node serves the same state as a majority",
@@ -106,9 +111,8 @@ impl Member {
                 "Not all nodes have a sample yet, and they may form a majority"
             }
             Verdict::Undecided => {
-                "No node is stopped, and their replies can differ. Before restarting any node, stop the writes, and \
-                 run `devts backup` on the one whose state is right. Then restart all with a fixed program, and run \
-                 `devts restore --replace` with that file"
+                "No node is stopped yet, and their replies can differ. The store refuses calls once two comparisons \
+                 of all voters, at least three, have found no majority"
             }
         };
         common.machine.mark_diverged();
@@ -131,7 +135,11 @@ impl Member {
     }
 
     /// Forgets the peers that are gone, and raises the alarm if no comparison completes.
-    pub(super) fn review_comparisons(&mut self, common: &Common, cx: &Cx) {
+    pub(super) fn review_comparisons(&mut self, common: &mut Common, cx: &Cx) {
+        if self.known.is_split() {
+            common.machine.mark_diverged(); // so that a backup has the served state, whatever its size
+            return;
+        }
         let peers = self.present_peers();
         let comparisons = &mut self.known.comparisons;
         comparisons.differing.retain(|disk, _| peers.contains(disk));
@@ -171,7 +179,7 @@ impl Known {
             let peer = self.members.name(*disk);
             format!("its replicas differ after command {index}: see the log of {peer}")
         });
-        differs.or_else(|| common.machine.replay_alarm())
+        self.split.alarm().or(differs).or_else(|| common.machine.replay_alarm())
     }
 
     /// Returns why the replicas are not known to be equal, for the status.
@@ -182,6 +190,7 @@ impl Known {
                 self.members.name(*disk)
             )
         });
+        let stopped = stopped.filter(|_| !self.is_split());
         stopped.or_else(|| self.difference(common)).or_else(|| self.comparisons.overdue.clone())
     }
 }

@@ -81,6 +81,9 @@ pub(crate) struct MachineInfo {
     /// Those of the request's missing names that the node's binary has.
     #[serde(skip_serializing_if = "FieldSet::is_empty")]
     known_names: FieldSet,
+    /// The command after which the store was found to be [split](super::split).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    split: Option<u64>,
 }
 
 impl MachineInfo {
@@ -109,14 +112,13 @@ impl MachineInfoRequest {
         let known = server.phase.known();
         let member = server.phase.member();
         let sampling = member.and_then(|member| common.host.sampling(&member.replica, &common.machine));
-        let [command_schema, state_schema] = common.machine.fingerprints();
         let sample = common.machine.samples.get(self.index);
         let differs = self.established.is_some_and(|checksum| checksum != known.vocabulary.checksum());
         let Measurements { progress, lag, write_time, requested_pause } =
             member.map(|member| member.measurements(common, cx)).unwrap_or_default();
         MachineInfo {
-            command_schema,
-            state_schema,
+            command_schema: common.machine.command_schema(),
+            state_schema: common.machine.state_schema(),
             digest: sample.map(|sample| sample.digest),
             is_served: sample.is_some_and(|sample| sample.is_served),
             tag: sample.map_or(0, |sample| sample.tag),
@@ -129,6 +131,7 @@ impl MachineInfoRequest {
             established: differs.then(|| known.vocabulary.established().clone()),
             expected_back: known.upgrade.expected_back(cx.now()).collect(),
             known_names: known.vocabulary.known_among(&self.missing),
+            split: known.split.index(),
             can_fire: self.due_commands.iter().all(|command| common.machine_type.can_decode(command)),
         }
     }
@@ -169,7 +172,7 @@ impl Server {
         if !needs_clocks && !member.health.needs_polls() && !member.replica.is_missing_commits() {
             return;
         }
-        let index = common.machine.samples.last_index().unwrap_or_default();
+        let index = common.machine.samples.last().map_or(0, |(index, _)| index);
         let disks = member.present_peers();
         let voters = member.replica.voters();
         let counts =
@@ -254,7 +257,7 @@ impl Member {
         let longest_period = responses.iter().map(|response| response.info.period).max().unwrap_or_default();
         common.host.set_period_of_peers((!self.present_peers().is_empty()).then_some(longest_period));
         if let Some(local) = common.machine.samples.get(index) {
-            let [_, state_schema] = common.machine.fingerprints();
+            let state_schema = common.machine.state_schema();
             let comparable = |Response { disk, info, .. }: &Response| {
                 let is_comparable = info.state_schema == state_schema && info.tag == local.tag;
                 Some((*disk, info.sample().filter(|_| is_comparable)?))
@@ -269,10 +272,9 @@ impl Member {
     fn learn_from(&mut self, response: &mut Response, common: &mut Common, cx: &Cx) {
         let Response { disk, life, requested, received, ref mut info } = *response;
         let known = &mut self.known;
-        let [command_schema, _] = common.machine.fingerprints();
         // The node may have restarted with another binary since it responded.
         let is_running = cx.view().member(life.node).is_some_and(|peer| peer.life() == life);
-        let has_other_commands = info.command_schema != command_schema;
+        let has_other_commands = info.command_schema != common.machine.command_schema();
         if is_running && !has_other_commands {
             known.members.mark_verified(life);
         }
@@ -288,6 +290,9 @@ impl Member {
                 known.members.name(disk)
             );
             log_line(cx, Level::Warn, LOG_TARGET, text);
+        }
+        if let Some(index) = info.split {
+            known.split.adopt(index, cx);
         }
         // Counting from the request keeps the nodes from extending each other's deadlines.
         for (failed, remaining) in &info.expected_back {

@@ -54,7 +54,7 @@ impl Server {
     /// The turn that follows the first request in an empty inbox.
     pub(crate) fn on_arrivals(&mut self, arrivals: Arrivals, cx: &mut Cx) {
         self.common.machine.callers.on_arrivals(arrivals);
-        if self.is_disk_full() {
+        if self.is_disk_full() || self.refusal().is_some() {
             self.review_calls(cx);
         }
         self.advance(cx);
@@ -66,6 +66,7 @@ impl Server {
     pub(in crate::server) fn review_calls(&mut self, cx: &mut Cx) {
         let now = cx.now();
         let holds = Holds::new(self.phase.member(), &self.common, now);
+        let refusal = self.refusal();
         let Common { machine, host, .. } = &mut self.common;
         let callers = &mut machine.callers;
         callers.take_arrivals(|| cx.random());
@@ -74,6 +75,9 @@ impl Server {
         let served = callers.served();
         let mut busy = 0;
         callers.fail_waiting(|call, overload| {
+            if refusal.is_some() {
+                return refusal.clone();
+            }
             let error = match holds.of(call) {
                 Some(Hold::Refuse(error)) => return Some(error.clone()),
                 Some(Hold::Retry(error)) => error,
@@ -104,7 +108,7 @@ impl Member {
     /// Returns the calls of the next batch.
     pub(super) fn admit_calls(&self, common: &mut Common, cx: &mut Cx) -> Vec<Call> {
         let holds = Holds::new(Some(self), common, cx.now());
-        if holds.of_all.is_some() {
+        if holds.of_all.is_some() || self.known.is_split() {
             return Vec::new();
         }
         let may_be_unknown = self.may_a_command_be_unknown();

@@ -115,7 +115,7 @@ impl Member {
         payloads: Vec<Bytes>,
         common: &Common,
     ) -> BatchResponse {
-        let mut refused = self.refusal_of_any_proposal().or_else(|| common.host.backlog_refusal());
+        let mut refused = self.refusal_of_user_data().or_else(|| common.host.backlog_refusal());
         let mut count = 0;
         let mut bytes = 0;
         let loads = self.proposals.writers.command_loads();

@@ -141,8 +141,8 @@ impl Member {
 
     /// Returns the time that a tick would get now, or `None` if this node has no ticks to append.
     fn time_for_ticks(&self, Common { machine, clocks, .. }: &Common, cx: &Cx) -> Option<Duration> {
-        let has_ticks =
-            !machine.timers().is_empty() && self.serves_as_leader() && self.has_quorum_of_clocks(clocks);
+        let may_append = self.serves_as_leader() && !self.known.is_split();
+        let has_ticks = !machine.timers().is_empty() && may_append && self.has_quorum_of_clocks(clocks);
         has_ticks.then(|| clocks.time(cx.wall(), cx.now(), machine.time()).max(machine.time()))
     }
 

@@ -24,10 +24,19 @@ impl Member {
         self.persistence.is_full().then_some(Refusal::StorageFull)
     }
 
+    /// Returns the reason why this node can append nothing but the writes of leases. A sender that knows of a
+    /// split gives its callers a better error.
+    pub(in crate::server) fn refusal_of_user_data(&self) -> Option<Refusal> {
+        self.refusal_of_any_proposal().or(self.known.is_split().then_some(Refusal::NotLeader))
+    }
+
     fn refusal(&self, write: &Write, sender: NodeId) -> Option<Refusal> {
         let replicas = || self.replica_count();
-        let adds_data = write.value.is_some() && matches!(Namespace::of(&write.key), Namespace::Users);
-        self.refusal_of_any_proposal()
+        let is_of_user = matches!(Namespace::of(&write.key), Namespace::Users);
+        let adds_data = write.value.is_some() && is_of_user;
+        let of_any_write =
+            if is_of_user { self.refusal_of_user_data() } else { self.refusal_of_any_proposal() };
+        of_any_write
             .or_else(|| {
                 (adds_data && self.persistence.volume().is_store_full()).then_some(Refusal::StorageFull)
             })

@@ -135,6 +135,9 @@ impl Server {
 
     #[inline] // to avoid copying the `Read`
     fn accept_read(&mut self, mut read: Read, now: Duration) {
+        if let Some(refusal) = self.refusal_of(&read) {
+            return drop(read.unless(Some(refusal)));
+        }
         match read.freshness {
             Freshness::Linearizable => {
                 read.highest_seen = self.common.machine.verifier().map(|check| check.highest_seen());
@@ -143,6 +146,14 @@ impl Server {
             Freshness::Monotonic => self.accept_local_read(read, now),
             Freshness::Any => self.common.reads.queues.enqueue(0, read),
         }
+    }
+
+    /// The local reads of a split store still work, so that an operator can find the right state.
+    #[inline]
+    fn refusal_of(&self, read: &Read) -> Option<StoreError> {
+        let refusal = self.refusal()?;
+        let is_affected = read.freshness == Freshness::Linearizable || self.common.down.is_some();
+        (is_affected && read.priority == Priority::Ordinary).then_some(refusal)
     }
 
     fn accept_local_read(&mut self, read: Read, now: Duration) {

@@ -73,6 +73,7 @@ impl Server {
             let serves = member.health.state() < State::Behind;
             let problems = [
                 member.known.comparison_alarm(&self.common),
+                self.common.machine.storage_problem().map(String::from),
                 availability.problem,
                 self.common.excess(cx).map(|excess| excess.describe().into()),
                 member

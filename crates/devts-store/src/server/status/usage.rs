@@ -41,6 +41,8 @@ pub(in crate::server) fn report_machine_usage(
         machine_type.max_bytes,
         "At the limit, commands that add to the state machine fail. Remove data, or raise `MAX_BYTES`",
     );
+    let text = "1 if the state of the machine cannot be stored, so that its commands pile up";
+    cx.set_gauge("devts_store_state_unstorable", text, machine.storage_problem().is_some().into());
     report(
         "store_timers",
         machine.timers().len(),

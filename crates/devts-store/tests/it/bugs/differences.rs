@@ -87,7 +87,7 @@ fn machine_that_differs_serves_again_only_with_an_empty_directory() {
 }
 
 #[test]
-fn replicas_that_all_differ_keep_serving_under_an_alarm() {
+fn first_comparison_without_a_majority_raises_an_alarm() {
     with_hosts(3, async |world, hosts| {
         let instances = on_disk().start_all(&hosts[..3]).await?;
         write_for(world, &instances[0], 10).await?;

@@ -3,7 +3,12 @@
 
 mod aborts;
 mod differences;
+mod edited_apply;
 mod failing_commands;
+mod false_alarms;
+mod no_majority;
+mod odd_values;
+mod other_stores;
 mod random;
 mod stuck;
 

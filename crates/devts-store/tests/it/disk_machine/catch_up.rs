@@ -66,6 +66,10 @@ impl DiskMachine for Meter {
         let total = snapshot.map(|record| Ok(record?.len() as u64)).sum::<Result<u64>>()?;
         self.0.with(|files| files.store(total, position))
     }
+
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        Ok(None)
+    }
 }
 
 /// Three instances, of which a test troubles one follower.

@@ -78,6 +78,10 @@ impl DiskMachine for Rows {
     fn reusable_bytes(&mut self) -> Result<u64> {
         Ok(self.file.size()? - size_of(self.count.get()))
     }
+
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        Ok(None)
+    }
 }
 
 struct Instance {

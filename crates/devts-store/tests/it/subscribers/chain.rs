@@ -141,6 +141,10 @@ impl DiskMachine for Files {
         self.current.set(Contents { chain, position: Some(position.into()) });
         self.sync()
     }
+
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        Ok(None)
+    }
 }
 
 /// `Chain` or `OnDisk<Files>`.

@@ -79,6 +79,10 @@ impl DiskMachine for SlowEngine {
         self.position = Some(position.into());
         Ok(())
     }
+
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        Ok(None)
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize, Event)]

@@ -72,4 +72,9 @@ impl DiskMachine for Notes {
         self.contents.set(Contents { position: Some(position.into()), notes, has_installed: true });
         self.sync()
     }
+
+    #[cfg(not(feature = "before_0_1_3"))]
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        Ok(None)
+    }
 }

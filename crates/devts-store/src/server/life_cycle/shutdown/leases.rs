@@ -1,5 +1,6 @@
 //! A graceful shutdown releases the node's leases, so that other nodes need not wait for them to expire.
 
+use super::POLL_INTERVAL;
 use crate::raft::message::ClientRequest;
 use crate::server::Server;
 use crate::server::context::Cx;
@@ -7,12 +8,10 @@ use crate::server::member::Member;
 use crate::storage::journal::write;
 use crate::storage::map::Write;
 use devts::toolkit::unblock_disk;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// How long the shutdown waits for lease work to be dropped, and for a journal write in progress.
 const TIMEOUT: Duration = Duration::from_secs(1);
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Server {
     /// Stops the work of all leases, then releases them.
@@ -54,15 +53,13 @@ impl Member {
         for write in writes {
             self.replica.propose(write.into());
         }
-        let journal = self.persistence.journal();
-        let is_writing = || Arc::strong_count(journal) > 1;
-        while is_writing() && cx.now() < deadline {
+        while self.is_journal_in_use() && cx.now() < deadline {
             cx.sleep(POLL_INTERVAL).await;
         }
-        if is_writing() {
+        if self.is_journal_in_use() {
             return;
         }
-        let journal = journal.clone();
+        let journal = self.persistence.journal().clone();
         // No turn will end this write or the one before it, so the replica counts neither as durable.
         let records = self.replica.begin_write();
         if unblock_disk(cx, move || write(&journal, records, None)).await.is_ok() {

@@ -1,22 +1,27 @@
 //! Graceful shutdown. A stopping node hands over its vote at the stop signal, stays while other stopping
-//! nodes need it for their quorum, and finally releases its leases.
+//! nodes need it for their quorum, and finally releases its leases and stores its state.
 
 pub(in crate::server) mod departure;
 pub(crate) mod handover;
+mod last_state;
 mod leases;
 pub(crate) mod standby;
 
 use crate::server::Server;
 use crate::server::context::{Cx, Handle};
+use crate::server::member::Member;
 use crate::server::reads::Reads;
 use crate::support::attempt::first;
 use devts::operations::StopGuard;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a turn may take once the time for the handover is up.
 const LATE_TURN: Duration = Duration::from_millis(500);
+/// How often the last turn checks whether the work that it waits for has ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Server {
     /// Starts the task that waits for the stop signal.
@@ -31,13 +36,23 @@ impl Server {
     pub(crate) fn stop<'a>(&'a mut self, cx: &'a mut Cx) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             self.common.departure.report(self.phase.member(), cx);
+            self.report_down_store(cx);
             self.common.reads = Reads::default(); // the work of a lease may be waiting for one
             self.release_leases(cx).await;
             self.remove_trace_if_idle(cx).await;
+            self.store_last_state(cx).await;
             if let Err(fault) = self.common.host.close(cx).await {
                 self.on_fault(fault, cx);
             }
         })
+    }
+}
+
+impl Member {
+    /// Returns whether a write to the journal is running. The last turn cannot wait for its completion, which
+    /// is a turn too.
+    fn is_journal_in_use(&self) -> bool {
+        Arc::strong_count(self.persistence.journal()) > 1
     }
 }
 

@@ -81,6 +81,10 @@ impl DiskMachine for Tally {
         self.position = Some(position.into());
         Ok(())
     }
+
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        Ok(None)
+    }
 }
 
 struct Instance {

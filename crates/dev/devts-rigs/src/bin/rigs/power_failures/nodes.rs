@@ -139,4 +139,8 @@ impl DiskMachine for InFile {
         *self.contents() = Contents { position: Some(position.into()), numbers };
         self.sync()
     }
+
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        Ok(None)
+    }
 }

@@ -91,4 +91,8 @@ impl DiskMachine for Notes {
         *self.contents() = Contents { position: Some(position.into()), notes, has_installed: true };
         self.sync()
     }
+
+    fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
+        Ok(None)
+    }
 }
