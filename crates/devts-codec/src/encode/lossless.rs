@@ -2,7 +2,9 @@
 //! deeply, and `Some(None)`, which CBOR encodes as `None`.
 
 use super::CodecError;
-use super::verify::{note_skipped_field, note_special, use_human_readable};
+use super::verify::{
+    LARGE_MAP_LEN, note_large_custom_map, note_skipped_field, note_special, use_human_readable,
+};
 use serde::ser::{
     Error, Serialize, SerializeMap, SerializeSeq, SerializeStruct, SerializeStructVariant, SerializeTuple,
     SerializeTupleStruct, SerializeTupleVariant, Serializer,
@@ -96,7 +98,7 @@ impl<T: Serialize + ?Sized> Serialize for Lossless<'_, T> {
     fn serialize<S: Serializer>(&self, inner: S) -> Result<S::Ok, S::Error> {
         let Lossless { value, context, in_some } = *self;
         let of = if size_of_val(value) > 0 { type_name::<T>() } else { "()" };
-        value.serialize(Checked { inner, context, in_some, of })
+        value.serialize(Checked { inner, context, in_some, of, keys_until_large: 0 })
     }
 }
 
@@ -107,12 +109,14 @@ pub(super) struct Checked<'a, S> {
     in_some: bool,
     /// The name of the value's type, or `()` if it is zero-sized.
     of: &'static str,
+    /// The number of further keys that make a custom map large. It is 0 for any other value.
+    keys_until_large: usize,
 }
 
 impl<'a, S> Checked<'a, S> {
     #[inline]
     fn compound<C, E>(context: Context<'a>, inner: Result<C, E>) -> Result<Checked<'a, C>, E> {
-        inner.map(|inner| Checked { inner, context, in_some: false, of: "" })
+        inner.map(|inner| Checked { inner, context, in_some: false, of: "", keys_until_large: 0 })
     }
 
     #[inline]
@@ -121,6 +125,19 @@ impl<'a, S> Checked<'a, S> {
         'a: 'b,
     {
         Lossless { value, context: self.context, in_some: false }
+    }
+
+    /// Wraps the key of a map. Keys are counted, because a map need not declare its length.
+    #[inline]
+    fn key<'b, T: ?Sized>(&mut self, key: &'b T) -> Lossless<'b, T>
+    where
+        'a: 'b,
+    {
+        if self.keys_until_large == 1 {
+            note_large_custom_map();
+        }
+        self.keys_until_large = self.keys_until_large.saturating_sub(1);
+        self.part(key)
     }
 
     /// Wraps a struct field or a map value. A value of type `str` is assumed to be the tag of a tagged enum,
@@ -133,6 +150,14 @@ impl<'a, S> Checked<'a, S> {
         self.context.is_tagged |= type_name::<T>() == type_name::<str>();
         self.part(value)
     }
+}
+
+/// Returns whether this is the name of `HashMap` or `BTreeMap`. Names of types are not stable, but a wrong
+/// `false` only makes the caller test the map.
+#[inline]
+fn is_standard_map(type_name: &str) -> bool {
+    let name = type_name.strip_prefix("&").unwrap_or(type_name);
+    name.starts_with("std::collections::") || name.starts_with("alloc::collections::")
 }
 
 /// Forwards the methods for primitive values.
@@ -190,9 +215,15 @@ impl<'a, S: Serializer> Serializer for Checked<'a, S> {
         serialize_tuple(len: usize) -> SerializeTuple 1;
         serialize_tuple_struct(name: &'static str, len: usize) -> SerializeTupleStruct 1;
         serialize_tuple_variant(name: &'static str, index: u32, variant: &'static str, len: usize) -> SerializeTupleVariant 2;
-        serialize_map(len: Option<usize>) -> SerializeMap 1;
         serialize_struct(name: &'static str, len: usize) -> SerializeStruct 1;
         serialize_struct_variant(name: &'static str, index: u32, variant: &'static str, len: usize) -> SerializeStructVariant 2;
+    }
+
+    #[inline]
+    fn serialize_map(self, len: Option<usize>) -> Result<Self::SerializeMap, S::Error> {
+        let keys_until_large = if is_standard_map(self.of) { 0 } else { LARGE_MAP_LEN };
+        let map = Self::compound(self.context.within(1)?, self.inner.serialize_map(len))?;
+        Ok(Checked { keys_until_large, ..map })
     }
 
     #[inline]
@@ -303,7 +334,7 @@ parts! {
     SerializeTuple { serialize_element() part }
     SerializeTupleStruct { serialize_field() part }
     SerializeTupleVariant { serialize_field() part }
-    SerializeMap { serialize_key() part, serialize_value() field }
+    SerializeMap { serialize_key() key, serialize_value() field }
     SerializeStruct { serialize_field(name) field; name }
     SerializeStructVariant { serialize_field(name) part; name }
 }

@@ -19,7 +19,7 @@ use std::cell::Cell;
 use std::fmt;
 pub use unknown_fields::decode_noting_loss;
 pub(crate) use verify::with_notes;
-pub use verify::{CborNotes, decode_nested, encode_nested, encode_verified};
+pub use verify::{CborNotes, LARGE_MAP_LEN, decode_nested, encode_nested, encode_verified};
 
 /// The encoding of an event and of its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,7 +16,12 @@ thread_local! {
     /// Observations about the value that is being encoded or decoded in CBOR. This is a thread-local because
     /// a CBOR value may be nested inside a postcard message, whose serializer cannot pass them on.
     static NOTES: Cell<CborNotes> = const {
-        Cell::new(CborNotes { is_format_sensitive: false, skipped_fields: 0, has_nested_cbor: false })
+        Cell::new(CborNotes {
+            is_format_sensitive: false,
+            skipped_fields: 0,
+            has_nested_cbor: false,
+            has_large_custom_map: false,
+        })
     };
     /// Why a nested `devts::codecs::Cbor` was rejected. postcard's error type cannot carry the reason.
     static REFUSED: Cell<Option<CodecError>> = const { Cell::new(None) };
@@ -36,7 +41,13 @@ pub struct CborNotes {
     pub skipped_fields: usize,
     /// Whether a `devts::codecs::Cbor` was decoded inside another message.
     pub has_nested_cbor: bool,
+    /// Whether a map with at least [`LARGE_MAP_LEN`] entries was encoded that is neither a `HashMap` nor a
+    /// `BTreeMap`, and so may keep the order of its entries.
+    pub has_large_custom_map: bool,
 }
+
+/// The number of entries from which a map does not return them in a given order by chance.
+pub const LARGE_MAP_LEN: usize = 16;
 
 /// Encodes a value as CBOR, to be embedded in another message.
 pub fn encode_nested<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
@@ -87,6 +98,11 @@ pub(super) fn note_special() {
 pub(super) fn note_skipped_field() {
     let notes = NOTES.get();
     NOTES.set(CborNotes { is_format_sensitive: true, skipped_fields: notes.skipped_fields + 1, ..notes });
+}
+
+#[cold]
+pub(super) fn note_large_custom_map() {
+    NOTES.set(CborNotes { has_large_custom_map: true, ..NOTES.get() });
 }
 
 /// Enables the human-readable encoding until it is dropped, even if the user's `Serialize` panics.

@@ -9,8 +9,9 @@ use super::erased::{MachineType, Representation};
 use super::field_set::FieldSet;
 use super::fields::FieldUsage;
 use super::head;
+use super::map_order;
 use super::occurrences::Occurrences;
-use super::round_trip::RoundTrip;
+use super::round_trip::{Contents, RoundTrip};
 use super::timers::PendingTimers;
 use crate::storage::blob::{Blob, LARGE};
 use crate::storage::encoded::BaseState;
@@ -28,6 +29,23 @@ pub(crate) struct EncodedState {
 impl EncodedState {
     pub(super) fn digest(&self) -> Result<Digest, String> {
         Ok(self.timers.extend_digest(Digest::of(&self.state)?))
+    }
+
+    /// Hashes the [order of the maps](map_order) that keep it, in a state that has this profile.
+    ///
+    /// That costs one more round trip if the state has a large map other than a `HashMap` or a `BTreeMap`,
+    /// and nothing otherwise. It fails only if a scratch file cannot be read.
+    #[cfg_attr(not(test), expect(dead_code, reason = "samples do not include the hash yet"))]
+    pub(super) fn map_order(
+        &self,
+        machine_type: MachineType,
+        scratch: &Scratch,
+        profile: &Profile,
+    ) -> Result<u64, String> {
+        match profile.has_large_custom_map {
+            true => map_order::hash(machine_type, scratch, &self.state, profile.representation),
+            false => Ok(0),
+        }
     }
 
     /// Verifies the state in full, and builds the base at `index` from it.
@@ -66,6 +84,8 @@ impl EncodedState {
 pub(crate) struct Profile {
     fields: FieldUsage,
     decoded: Occurrences,
+    /// If this is false, no state with this profile has a map whose order counts.
+    has_large_custom_map: bool,
     pub(super) representation: Representation,
 }
 
@@ -73,20 +93,23 @@ impl Profile {
     /// Verifies a state in full. The fields that are known to be `in_use` are not tested again.
     pub(super) fn of(round_trip: &RoundTrip<'_>, in_use: FieldSet) -> Result<Profile, String> {
         for representation in [Representation::Compact, Representation::HumanReadable] {
-            if let Some(decoded) = round_trip.run(&FieldSet::default(), representation)? {
+            if let Some(contents) = round_trip.run(&FieldSet::default(), representation)? {
+                let Contents { present: decoded, has_large_custom_map } = contents;
                 let fields = FieldUsage::of(round_trip, representation, &decoded.fields(), in_use);
-                return Ok(Profile { fields, decoded, representation });
+                return Ok(Profile { fields, decoded, has_large_custom_map, representation });
             }
         }
         Err("it changes when it is serialized and deserialized".into())
     }
 
     /// Returns whether another state has this profile too: it stays the same when it is decoded without the
-    /// default fields, and has no field that needs a test.
+    /// default fields, and has no field or map that needs a test.
     pub(super) fn fits(&self, round_trip: &RoundTrip<'_>) -> bool {
-        let Ok(Some(present)) = round_trip.run(&self.fields.defaults, self.representation) else {
+        let Ok(Some(contents)) = round_trip.run(&self.fields.defaults, self.representation) else {
             return false; // a full verification follows, and reports any error
         };
-        present.iter().all(|field| self.fields.in_use.contains(field) || self.decoded.contains(field))
+        let is_tested = |field| self.fields.in_use.contains(field) || self.decoded.contains(field);
+        contents.present.iter().all(is_tested)
+            && (self.has_large_custom_map || !contents.has_large_custom_map)
     }
 }

@@ -1,20 +1,12 @@
 //! Digests for comparing the states of different nodes, independent of the iteration order of a `HashMap` or
 //! `HashSet`.
 
+use super::tokens::{MAP, Token, Tokenizer};
 use crate::storage::blob::Blob;
 use crate::storage::scratch::BLOCK;
 use crate::support::hash::{hash_bytes, hash_words};
 use serde::{Deserialize, Serialize};
 use std::io;
-
-/// The CBOR major types that have a payload (RFC 8949, section 3.1), and the stop code of indefinite-length
-/// items.
-const BYTES: u8 = 2;
-const TEXT: u8 = 3;
-const LIST: u8 = 4;
-const MAP: u8 = 5;
-const TAG: u8 = 6;
-const END: u8 = 0xff;
 
 /// Two hashes of a CBOR value. Both ignore the order of map entries, and both are stable across releases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,8 +36,7 @@ impl Digest {
 /// Computes the digest of a value whose encoding arrives in pieces.
 #[derive(Default)]
 pub(super) struct Digester {
-    /// The start of an item that continues in the next piece.
-    incomplete: Vec<u8>,
+    tokenizer: Tokenizer,
     /// The containers around the next item, outermost first.
     open: Vec<Container>,
     /// The digest of the value, once it is complete.
@@ -54,15 +45,9 @@ pub(super) struct Digester {
 
 impl Digester {
     pub(super) fn push(&mut self, piece: &[u8]) {
-        let mut bytes = std::mem::take(&mut self.incomplete);
-        bytes.extend_from_slice(piece);
-        let mut consumed = 0;
-        while let Some((token, len)) = Token::parse(&bytes[consumed..]) {
-            self.add(token, &bytes[consumed..][..len]);
-            consumed += len;
-        }
-        bytes.drain(..consumed);
-        self.incomplete = bytes;
+        let mut tokenizer = std::mem::take(&mut self.tokenizer);
+        tokenizer.push(piece, |token, bytes| self.add(token, bytes));
+        self.tokenizer = tokenizer;
     }
 
     /// This blocks if the bytes are in a file.
@@ -74,7 +59,7 @@ impl Digester {
     }
 
     pub(super) fn finish(self) -> Digest {
-        debug_assert!(self.open.is_empty() && self.incomplete.is_empty(), "the value is incomplete");
+        debug_assert!(self.open.is_empty() && self.tokenizer.is_between_tokens(), "the value is incomplete");
         self.value
     }
 
@@ -98,47 +83,6 @@ impl Digester {
             self.open.pop();
         }
         self.value = item;
-    }
-}
-
-enum Token {
-    /// A number, a string of definite length or a simple value. It is hashed as it is encoded, together with
-    /// any tag before it. The encoder writes tags only for 128-bit integers, so no container has one.
-    Leaf,
-    /// The header of an array, of a map, or of a string in chunks.
-    Start { major: u8, len: Option<u64> },
-    /// The stop code of a container that has no length.
-    End,
-}
-
-impl Token {
-    /// Returns the first token and its length, if `bytes` has all of it.
-    fn parse(bytes: &[u8]) -> Option<(Token, usize)> {
-        let mut len = 0;
-        loop {
-            let first = *bytes.get(len)?;
-            len += 1;
-            let number = match first & 31 {
-                short @ 0..24 => Some(u64::from(short)),
-                long @ 24..28 => {
-                    let number = bytes.get(len..len + (1 << (long - 24)))?;
-                    len += number.len();
-                    Some(number.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
-                }
-                _ => None,
-            };
-            let token = match (first >> 5, number) {
-                (TAG, _) => continue,
-                (BYTES | TEXT, Some(payload)) => {
-                    len += payload as usize;
-                    Token::Leaf
-                }
-                (major @ (BYTES | TEXT | LIST | MAP), len) => Token::Start { major, len },
-                _ if first == END => Token::End,
-                _ => Token::Leaf,
-            };
-            return (len <= bytes.len()).then_some((token, len));
-        }
     }
 }
 

@@ -1,7 +1,8 @@
 //! Type erasure for the state machine. All other code reaches the user's `Machine` through this file.
 
 use super::filter::Field;
-use super::format::{decode, decode_state, encode, guard, visit_names};
+use super::format::{decode, decode_state, guard, visit_names};
+use super::state_writer::write_in_memory;
 use super::{At, Machine};
 use crate::storage::archive::STORE;
 use crate::storage::blob::Blob;
@@ -9,6 +10,7 @@ use crate::support::sync::lock;
 use bytes::Bytes;
 use devts::Cluster;
 use devts::toolkit::{schema_of, write_cbor};
+use devts_codec::encode::CborNotes;
 use std::any::{Any, TypeId};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -36,8 +38,8 @@ pub(crate) trait AnyMachine: Any + Send {
 
     fn encode(&self) -> Result<Bytes, String>;
 
-    /// Encodes the state in pieces. Returns whether the caller must check that the result decodes.
-    fn write(&self, representation: Representation, out: &mut dyn FnMut(&[u8])) -> Result<bool, String>;
+    /// Encodes the state in pieces. If it is format sensitive, the caller must check that the result decodes.
+    fn write(&self, representation: Representation, out: &mut dyn FnMut(&[u8])) -> Result<CborNotes, String>;
 
     fn publish_gauges(&self, node: &Cluster, time: Duration);
 
@@ -51,13 +53,12 @@ impl<M: Machine> AnyMachine for M {
     }
 
     fn encode(&self) -> Result<Bytes, String> {
-        encode(self)
+        Ok(write_in_memory(MachineType::of::<M>(), self)?.bytes)
     }
 
-    fn write(&self, representation: Representation, out: &mut dyn FnMut(&[u8])) -> Result<bool, String> {
+    fn write(&self, representation: Representation, out: &mut dyn FnMut(&[u8])) -> Result<CborNotes, String> {
         let is_human_readable = representation == Representation::HumanReadable;
-        let notes = guard(|| write_cbor(self, is_human_readable, out).map_err(|error| error.to_string()))?;
-        Ok(notes.is_format_sensitive)
+        guard(|| write_cbor(self, is_human_readable, out).map_err(|error| error.to_string()))
     }
 
     fn publish_gauges(&self, node: &Cluster, time: Duration) {

@@ -64,6 +64,6 @@ fn hide_without_loss(
     fields: &[Field<'_>],
 ) -> Option<FieldSet> {
     let wanted: FieldSet = fields.iter().copied().collect();
-    let present = round_trip.run(&wanted, representation).ok()??;
+    let present = round_trip.run(&wanted, representation).ok()??.present;
     Some(present.fields().filtered(|field| wanted.contains(field))).filter(|hidden| !hidden.is_empty())
 }

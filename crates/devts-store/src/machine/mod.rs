@@ -20,6 +20,7 @@ pub(crate) mod final_state;
 pub(crate) mod format;
 mod head;
 pub(crate) mod loan;
+mod map_order;
 pub(crate) mod observers;
 mod occurrences;
 pub(crate) mod replay;
@@ -31,6 +32,7 @@ pub(crate) mod state_thread;
 mod state_writer;
 pub(crate) mod stored_sample;
 pub(crate) mod timers;
+mod tokens;
 pub(crate) mod vocabulary;
 
 use crate::support::hash::{hash_bytes, hash_words};

@@ -20,24 +20,32 @@ pub(super) struct RoundTrip<'a> {
     digest: OnceCell<Result<Digest, String>>,
 }
 
+/// What a state contains that has stayed the same.
+pub(super) struct Contents {
+    /// The fields that occur outside the values of hidden ones.
+    pub(super) present: Occurrences,
+    /// Whether it has a map whose [order](super::map_order) may count.
+    pub(super) has_large_custom_map: bool,
+}
+
 impl<'a> RoundTrip<'a> {
     pub(super) fn new(machine_type: MachineType, scratch: &'a Scratch, encoding: &'a Blob) -> RoundTrip<'a> {
         RoundTrip { machine_type, scratch, encoding, digest: OnceCell::new() }
     }
 
-    /// Decodes the state as if it did not contain the `hidden` fields, and encodes it again. If the result is
-    /// the same, returns the fields that occur outside the values of hidden ones.
+    /// Decodes the state as if it did not contain the `hidden` fields, and encodes it again. Returns `None`
+    /// if the result is another state.
     ///
     /// Fails if the state cannot be decoded or encoded.
     pub(super) fn run(
         &self,
         hidden: &FieldSet,
         representation: Representation,
-    ) -> Result<Option<Occurrences>, String> {
+    ) -> Result<Option<Contents>, String> {
         let (state, present) =
             decode_with_fields(self.machine_type, self.encoding, &|field| hidden.contains(field))?;
         let mut comparison = Comparison::new(self.encoding);
-        state.write(representation, &mut |piece| {
+        let notes = state.write(representation, &mut |piece| {
             comparison.push(piece);
             self.scratch.activity.add(piece.len());
         })?;
@@ -46,7 +54,7 @@ impl<'a> RoundTrip<'a> {
             Outcome::SameBytes => true,
             Outcome::OtherBytes(digest) => digest.content == self.digest()?.content,
         };
-        Ok(is_same.then_some(present))
+        Ok(is_same.then_some(Contents { present, has_large_custom_map: notes.has_large_custom_map }))
     }
 
     fn digest(&self) -> Result<Digest, String> {

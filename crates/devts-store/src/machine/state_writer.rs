@@ -1,42 +1,92 @@
-//! Encodes a temporary copy of a state, without holding its encoding or a second copy in memory.
+//! Encodes a state in the representation from which it decodes, into a scratch file or into memory.
 
 use super::erased::{AnyMachine, MachineType, Representation};
 use crate::storage::blob::Blob;
 use crate::storage::scratch::Scratch;
+use bytes::Bytes;
 use std::ops::Deref;
 
-/// Encodes the state that `build` returns, and passes on the value that comes with it. The bytes are those of
-/// [`AnyMachine::encode`].
+/// Encodes the state that `build` returns, and passes on the value that comes with it. Neither its encoding
+/// nor a second copy is held in memory.
 ///
-/// Some states decode only from serde's human-readable representation. The state is freed before that is
-/// tested, so such a state is built twice. `verify` is called once for each encoding. It may decode it, and
-/// returns true if that has made the test unnecessary.
+/// The state is freed before its encoding is tested, so it is built again if it needs the human-readable
+/// representation. `verify` is called once for each encoding. It may decode it, and returns true if that has
+/// made the test unnecessary.
 pub(super) fn write_state<S: Deref<Target = dyn AnyMachine>, T>(
     machine_type: MachineType,
     scratch: &Scratch,
     build: impl Fn() -> Result<(S, T), String>,
     mut verify: impl FnMut(&Blob, Representation) -> bool,
 ) -> Result<(Blob, T), String> {
-    let mut first_error = None;
-    let mut representation = Representation::Compact;
-    loop {
+    choose_representation(|representation| {
         let (state, extra) = build()?;
         let mut writer = scratch.writer();
-        let is_format_sensitive = state.write(representation, &mut |bytes| writer.push(bytes))?;
+        let notes = state.write(representation, &mut |bytes| writer.push(bytes))?;
         drop(state);
         let written = writer.finish();
         let read_errors = scratch.read_errors();
         let is_verified = verify(&written, representation);
-        let needs_check = is_format_sensitive && !is_verified;
-        let check = || (machine_type.decode)(&written, &|field| !field.is_known).err();
-        let Some(error) = needs_check.then(check).flatten() else { return Ok((written, extra)) };
-        // All nodes must choose the same representation, so a disk error must not decide it.
-        if first_error.is_some() || scratch.read_errors() > read_errors {
-            return Err(first_error.unwrap_or(error));
+        if notes.is_format_sensitive
+            && !is_verified
+            && let Err(why) = test_decoding(machine_type, &written)
+        {
+            // All nodes must choose the same representation, so a disk error must not decide it.
+            return if scratch.read_errors() > read_errors { Err(why) } else { Ok(Attempt::Unreadable(why)) };
         }
-        first_error = Some(error);
-        representation = Representation::HumanReadable;
+        Ok(Attempt::Readable((written, extra)))
+    })
+}
+
+/// An encoded state in memory.
+pub(super) struct Written {
+    pub(super) bytes: Bytes,
+    pub(super) representation: Representation,
+    /// Whether it has a map whose [order](super::map_order) may count.
+    pub(super) has_large_custom_map: bool,
+}
+
+/// Encodes a state into memory, with the same bytes as [`write_state`].
+pub(super) fn write_in_memory(machine_type: MachineType, state: &dyn AnyMachine) -> Result<Written, String> {
+    choose_representation(|representation| {
+        let mut bytes = Vec::new();
+        let notes = state.write(representation, &mut |piece| bytes.extend_from_slice(piece))?;
+        // A state stays in memory for long, so it must not keep the spare capacity of its buffer.
+        let bytes = Bytes::from(bytes.into_boxed_slice());
+        if notes.is_format_sensitive
+            && let Err(why) = test_decoding(machine_type, &bytes.clone().into())
+        {
+            return Ok(Attempt::Unreadable(why));
+        }
+        Ok(Attempt::Readable(Written {
+            bytes,
+            representation,
+            has_large_custom_map: notes.has_large_custom_map,
+        }))
+    })
+}
+
+/// The result of encoding a state in one representation.
+enum Attempt<T> {
+    Readable(T),
+    Unreadable(String),
+}
+
+/// Encodes a state in the compact representation, unless it decodes only from the human-readable one.
+fn choose_representation<T>(
+    mut attempt: impl FnMut(Representation) -> Result<Attempt<T>, String>,
+) -> Result<T, String> {
+    match attempt(Representation::Compact)? {
+        Attempt::Readable(written) => Ok(written),
+        Attempt::Unreadable(why) => match attempt(Representation::HumanReadable) {
+            Ok(Attempt::Readable(written)) => Ok(written),
+            // The second error may be about a part that only the human-readable representation cannot hold.
+            Ok(Attempt::Unreadable(_)) | Err(_) => Err(why),
+        },
     }
+}
+
+fn test_decoding(machine_type: MachineType, written: &Blob) -> Result<(), String> {
+    (machine_type.decode)(written, &|field| !field.is_known).map(drop)
 }
 
 /// Returns the length of a state's compact encoding.
@@ -55,7 +105,7 @@ mod tests {
     use crate::machine::digest::Digest;
     use crate::machine::erased::downcast_state;
     use crate::{At, Machine};
-    use devts::toolkit::read_cbor_seed;
+    use devts::toolkit::{read_cbor_seed, to_cbor_unchecked};
     use serde::de::DeserializeOwned;
     use serde::{Deserialize, Serialize};
     use std::marker::PhantomData;
@@ -87,6 +137,7 @@ mod tests {
         let (mut file, ()) =
             write_state(machine_type, &Scratch::default(), || Ok((state, ())), |_, _| false).unwrap();
         let whole = state.encode().unwrap();
+        assert_eq!(whole, to_cbor_unchecked(&rows).unwrap());
         assert!(matches!(file, Blob::File(..)) && file.clone().into_bytes().unwrap() == whole);
         assert_eq!(Digest::of(&file).unwrap(), Digest::of(&whole.into()).unwrap());
         assert!(rows == *downcast_state(&*(machine_type.decode)(&file, &|_| false).unwrap()));

@@ -7,6 +7,8 @@ use devts::rt::Runtime;
 use devts_fixtures::SECOND;
 use devts_fixtures::store::hosts::with_hosts;
 use devts_store::{At, Check, Machine, Store, StoreHandle};
+use indexmap::IndexMap;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -213,4 +215,39 @@ fn check_reports_a_list_in_the_order_of_a_hash_set() {
 
     let violation = check::<Guests>([100]).0.unwrap_err();
     assert!(violation.contains("only in the order") && violation.contains("BTreeSet"), "{violation}");
+}
+
+/// Imports customers into a map of the type `M`, in the order of a `HashMap`.
+#[derive(Default, Serialize, Deserialize)]
+struct Waiting<M>(M);
+
+impl<M: Default + Extend<(u8, u8)> + Serialize + DeserializeOwned + Send + 'static> Machine for Waiting<M> {
+    const NAME: &'static str = "waiting";
+    type Command = Vec<u8>;
+    type Reply = u64;
+
+    fn apply(&mut self, customers: Vec<u8>, at: &mut At) -> u64 {
+        self.0.extend(customers.into_iter().map(|customer| (customer, 1)).collect::<HashMap<_, _>>());
+        at.index()
+    }
+}
+
+#[test]
+fn check_reports_an_index_map_in_the_order_of_a_hash_map() {
+    let (verdict, replies) = check::<Waiting<IndexMap<u8, u8>>>([vec![200], (0..100).collect()]);
+    let violation = verdict.unwrap_err();
+    assert!(
+        violation.contains(&format!("after command {}, but only in the order", replies[1])),
+        "{violation}"
+    );
+    assert!(violation.contains("`IndexMap`"), "{violation}");
+}
+
+#[test]
+fn check_accepts_maps_whose_order_is_irrelevant_or_the_same_everywhere() {
+    let imports = || [(0..100).collect(), (100..200).collect()];
+    assert_eq!(check::<Waiting<HashMap<u8, u8>>>(imports()).0, Ok(()));
+    assert_eq!(check::<Waiting<BTreeMap<u8, u8>>>(imports()).0, Ok(()));
+    let one_by_one = (0..40).map(|customer| vec![customer ^ 21]);
+    assert_eq!(check::<Waiting<IndexMap<u8, u8>>>(one_by_one).0, Ok(()));
 }

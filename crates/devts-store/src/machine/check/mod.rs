@@ -4,14 +4,13 @@
 mod reference;
 
 use super::Machine;
-use super::digest::Digest;
-use super::erased::AnyReply;
+use super::erased::{AnyReply, MachineType};
 use super::events::announcer::Audit;
 use super::events::collector::{Collected, describe};
 use super::replay::{DecodedMachine, Input};
 use crate::error::StoreError;
 use crate::support::sync::lock;
-use reference::{Outcome, Reference, Step};
+use reference::{Hashes, Outcome, Reference, Step};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -34,7 +33,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 ///   or for space.
 ///
 /// States, replies and events may contain a `HashMap`. A `HashSet` in a state or an event is reported,
-/// because it is encoded like a list, in an order that differs between nodes.
+/// because it is encoded like a list, in an order that differs between nodes. A map that keeps its order,
+/// such as an `IndexMap`, must have the same order in the states of all nodes once it has 16 entries.
 ///
 /// # Examples
 ///
@@ -63,8 +63,8 @@ pub struct Check<M: Machine>(Arc<Mutex<Record<M>>>);
 struct Record<M> {
     /// The reference applies each command when the first node does.
     reference: Reference<M>,
-    /// The digest of the reference's outcome of each command, by its index.
-    results: BTreeMap<u64, Digest>,
+    /// The hashes of the reference's outcome of each command, by its index.
+    results: BTreeMap<u64, Hashes>,
     /// The indexes of the commands that have announced an event.
     announcing: BTreeSet<u64>,
     /// For each command id, the highest index that any caller had seen when the call started.
@@ -111,15 +111,23 @@ impl<M: Machine> Record<M> {
         self.verify(!has_failed, || format!("command {index} was applied after it had definitely failed"));
     }
 
-    fn verify_outcome(&mut self, index: u64, Outcome { digest, outputs }: &Outcome) {
+    fn verify_outcome(&mut self, index: u64, Outcome { hashes, outputs, .. }: &Outcome) {
+        let Hashes { digest, map_order } = *hashes;
         let expected = self.results[&index];
-        self.verify(digest.content == expected.content, || {
+        self.verify(digest.content == expected.digest.content, || {
             format!("two nodes differ after command {index}: {outputs}")
         });
-        self.verify(digest.order == expected.order, || {
+        self.verify(digest.order == expected.digest.order, || {
             format!(
                 "two nodes differ after command {index}, but only in the order of a list or a set in their \
                  state. Replace a `HashSet` with a `BTreeSet`, and do not iterate over a `HashMap` in `apply`"
+            )
+        });
+        self.verify(map_order == expected.map_order, || {
+            format!(
+                "two nodes differ after command {index}, but only in the order of a map that keeps its order, \
+                 such as an `IndexMap`. Do not iterate over a `HashMap` or a `HashSet` in `apply`, even if it \
+                 is part of the command"
             )
         });
     }
@@ -206,13 +214,14 @@ impl<M: Machine> Verifier for Check<M> {
             Ok(events) => events,
             Err(why) => return self.fail(why),
         };
-        let outcome = Outcome::new(machine.state.encode().ok(), &machine.timers, describe(reply, events));
+        let outcome =
+            Outcome::new(MachineType::of::<M>(), &*machine.state, &machine.timers, describe(reply, events));
         let mut record = self.lock();
         if record.results.contains_key(&index) {
             return record.verify_outcome(index, &outcome);
         }
-        let Ok(Step { digest, has_events, violation }) = record.reference.apply(input) else { return };
-        record.results.insert(index, digest);
+        let Ok(Step { hashes, has_events, violation }) = record.reference.apply(input) else { return };
+        record.results.insert(index, hashes);
         if has_events {
             record.announcing.insert(index);
         }

@@ -6,10 +6,14 @@
 
 use crate::machine::Machine;
 use crate::machine::digest::Digest;
+use crate::machine::erased::{AnyMachine, MachineType};
 use crate::machine::events::collector::{Collector, describe};
 use crate::machine::format::{decode, encode, guard, visit_names};
+use crate::machine::map_order;
 use crate::machine::replay::Input;
+use crate::machine::state_writer::{Written, write_in_memory};
 use crate::machine::timers::PendingTimers;
+use crate::storage::scratch::Scratch;
 use crate::support::hash::{hash_bytes, hash_words};
 use bytes::Bytes;
 use std::cell::OnceCell;
@@ -21,24 +25,48 @@ const COMMANDS_PER_LASTING_COPY: u64 = 8;
 
 /// What a command has left behind on one instance.
 pub(super) struct Outcome {
-    /// The digest of the state, the timers, the reply and the events.
-    pub(super) digest: Digest,
+    pub(super) hashes: Hashes,
     /// The reply and the events, as text.
     pub(super) outputs: String,
+    encoded: Result<Written, String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Hashes {
+    /// The digest of the state, the timers, the reply and the events.
+    pub(super) digest: Digest,
+    /// The order of those maps in the state that keep it.
+    pub(super) map_order: u64,
 }
 
 impl Outcome {
-    /// The state is `None` if it cannot be encoded, which the store itself reports.
-    pub(super) fn new(state: Option<Bytes>, timers: &PendingTimers, outputs: String) -> Outcome {
-        let state = state.and_then(digest_of).unwrap_or_default();
+    pub(super) fn new(
+        machine_type: MachineType,
+        state: &dyn AnyMachine,
+        timers: &PendingTimers,
+        outputs: String,
+    ) -> Outcome {
+        let encoded = write_in_memory(machine_type, state);
+        let written = encoded.as_ref().ok();
+        let state = written.and_then(|written| digest_of(written.bytes.clone())).unwrap_or_default();
         let hash = hash_bytes(outputs.as_bytes());
-        Outcome { digest: timers.extend_digest(state).then(Digest { content: hash, order: hash }), outputs }
+        let digest = timers.extend_digest(state).then(Digest { content: hash, order: hash });
+        let map_order = written.filter(|written| written.has_large_custom_map).map_or(0, |written| {
+            map_order::hash(
+                machine_type,
+                &Scratch::default(),
+                &written.bytes.clone().into(),
+                written.representation,
+            )
+            .expect("the scratch files are in memory")
+        });
+        Outcome { hashes: Hashes { digest, map_order }, outputs, encoded }
     }
 }
 
 /// The result of a command on the reference instance.
 pub(super) struct Step {
-    pub(super) digest: Digest,
+    pub(super) hashes: Hashes,
     pub(super) has_events: bool,
     /// Describes how the result would differ on a node that has restarted.
     pub(super) violation: Option<String>,
@@ -60,8 +88,8 @@ impl<M: Machine> Reference<M> {
     pub(super) fn apply(&mut self, input: &Input<'_>) -> Result<Step, String> {
         let copies = [self.lasting_copy.take().map(Ok), self.copy_for(input.index)];
         let first_timer = self.instance.timers.iter().next().map(|(_, timer)| timer.command.clone());
-        let Applied { outcome, has_events, encoded } = self.instance.apply(input)?;
-        self.encoded = encoded;
+        let Applied { outcome, has_events } = self.instance.apply(input)?;
+        self.encoded = outcome.encoded.as_ref().ok().map(|written| written.bytes.clone());
 
         let mut violation = None;
         for copy in copies.into_iter().flatten() {
@@ -73,7 +101,7 @@ impl<M: Machine> Reference<M> {
                 }
             }
         }
-        Ok(Step { digest: outcome.digest, has_events, violation })
+        Ok(Step { hashes: outcome.hashes, has_events, violation })
     }
 
     /// Decodes the state, unless it is large and this command is left out.
@@ -117,7 +145,6 @@ struct Instance<M> {
 struct Applied {
     outcome: Outcome,
     has_events: bool,
-    encoded: Option<Bytes>,
 }
 
 impl<M: Machine> Instance<M> {
@@ -125,9 +152,9 @@ impl<M: Machine> Instance<M> {
         let collector = Collector::of_everything();
         let reply = input.apply_to(&mut self.state, &mut self.timers, Some(&collector))?.reply;
         let events = collector.take().unwrap_or_default();
-        let encoded = encode(&self.state).ok();
-        let outcome = Outcome::new(encoded.clone(), &self.timers, describe(&*reply, &events));
-        Ok(Applied { outcome, has_events: !events.is_empty(), encoded })
+        let outcome =
+            Outcome::new(MachineType::of::<M>(), &self.state, &self.timers, describe(&*reply, &events));
+        Ok(Applied { outcome, has_events: !events.is_empty() })
     }
 
     /// Applies a command that `original` has just applied. Fails with a description of any difference.
@@ -136,7 +163,7 @@ impl<M: Machine> Instance<M> {
         if outcome.outputs != expected.outputs {
             return Err(format!("its result is {} instead of {}", outcome.outputs, expected.outputs));
         }
-        if outcome.digest != expected.digest || !have_same_commands(&self.timers, &original.timers) {
+        if outcome.hashes != expected.hashes || !have_same_commands(&self.timers, &original.timers) {
             return Err("it leaves a different state or different timers".into());
         }
         Ok(self)
