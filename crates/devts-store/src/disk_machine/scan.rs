@@ -43,7 +43,12 @@ impl Scan {
             while bytes < STEP_BYTES {
                 let Some(record) = self.records.next().transpose().map_err(|error| describe(&error))? else {
                     let digest = Digest { content: self.sum, order: self.sum };
-                    return Ok(Step::Finished(Sample { digest, is_served: true, tag: self.tag }));
+                    return Ok(Step::Finished(Sample {
+                        digest,
+                        map_order: None,
+                        is_served: true,
+                        tag: self.tag,
+                    }));
                 };
                 self.sum = add_to_digest(self.sum, &record);
                 bytes += record.len() + OVERHEAD;

@@ -35,7 +35,6 @@ impl EncodedState {
     ///
     /// That costs one more round trip if the state has a large map other than a `HashMap` or a `BTreeMap`,
     /// and nothing otherwise. It fails only if a scratch file cannot be read.
-    #[cfg_attr(not(test), expect(dead_code, reason = "samples do not include the hash yet"))]
     pub(super) fn map_order(
         &self,
         machine_type: MachineType,

@@ -72,8 +72,13 @@ impl Compactor {
             (Some(replayed), Some(served)) => replayed.content == served.content,
             _ => true,
         };
-        let is_served = replayed.is_some();
-        let sample = digest.filter(|_| takes_sample).map(|digest| Sample { digest, is_served, tag: 0 });
+        let sample = match digest.filter(|_| takes_sample) {
+            Some(digest) => {
+                let map_order = Some(state.map_order(self.machine_type, &self.scratch, &profile)?);
+                Some(Sample { digest, map_order, is_served: replayed.is_some(), tag: 0 })
+            }
+            None => None,
+        };
         Ok(Compacted {
             base: state.into_base(&self.scratch, index, &profile)?,
             profile,

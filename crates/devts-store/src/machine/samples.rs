@@ -19,6 +19,8 @@ const KEPT: usize = 64;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sample {
     pub(crate) digest: Digest,
+    /// The hash of the [order of its maps](super::map_order). A disk machine has none, and neither has 0.1.6.
+    pub(crate) map_order: Option<u64>,
     /// Whether it was taken from the state that serves reads, rather than from a replay of the commands.
     pub(crate) is_served: bool,
     /// The tag that a disk machine has given its records, or 0. Only samples with equal tags are comparable.

@@ -75,6 +75,7 @@ mod tests {
     fn samples(states: &str) -> Vec<(DiskId, Sample)> {
         let sample = |state: u8| Sample {
             digest: Digest { content: state.to_ascii_uppercase().into(), order: 0 },
+            map_order: None,
             is_served: state.is_ascii_uppercase(),
             tag: 0,
         };

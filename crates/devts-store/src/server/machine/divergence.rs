@@ -66,6 +66,27 @@ impl Comparisons {
     }
 }
 
+/// The order of a correct state can depend on its history, so a difference in order alone stops nothing.
+fn warn_of_other_orders(name: &str, local: Sample, peers: &[(DiskId, Sample)], cx: &Cx) {
+    let mut equal =
+        peers.iter().map(|(_, other)| other).filter(|other| other.digest.content == local.digest.content);
+    if equal.clone().any(|other| other.digest != local.digest) {
+        let text = format!(
+            "the nodes have the state of `{name}` in different orders. If it contains a `HashSet`, use a \
+             `BTreeSet`. Otherwise `apply` depends on the order of a `HashMap`, and replies can differ"
+        );
+        warn_throttled(cx, LOG_TARGET, "order", text);
+    }
+    if equal.any(|other| other.map_order.zip(local.map_order).is_some_and(|(theirs, ours)| theirs != ours)) {
+        let text = format!(
+            "the nodes differ in the order of a map in the state of `{name}` that keeps its order, such as an \
+             `IndexMap`, so their replies can differ. `apply` probably fills it from a `HashMap` or a `HashSet`: \
+             use a `BTreeMap` or a `BTreeSet` for that"
+        );
+        warn_throttled(cx, LOG_TARGET, "map order", text);
+    }
+}
+
 impl Member {
     /// Compares the sample that this node took after a command with those of its `peers`.
     pub(super) fn compare_states(
@@ -78,15 +99,7 @@ impl Member {
     ) -> Result<(), Fault> {
         let name = common.machine_type.name;
         self.record_comparison(index, local, &peers, cx);
-        let is_reordered =
-            |other: &Sample| other.digest.content == local.digest.content && other.digest != local.digest;
-        if peers.iter().any(|(_, other)| is_reordered(other)) {
-            let text = format!(
-                "the nodes have the state of `{name}` in different orders. If it contains a `HashSet`, use a \
-                 `BTreeSet`. Otherwise `apply` depends on the order of a `HashMap`, and replies can differ"
-            );
-            warn_throttled(cx, LOG_TARGET, "order", text);
-        }
+        warn_of_other_orders(name, local, &peers, cx);
         let problem = format!(
             "the nodes have different states of `{name}` after command {index}: `apply` is not deterministic, \
              an upgrade has changed what it does with a stored command, or files were changed or damaged"

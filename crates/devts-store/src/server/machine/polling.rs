@@ -55,6 +55,9 @@ pub(crate) struct MachineInfo {
     state_schema: u64,
     /// The digest of the requested state, if the node has sampled it.
     digest: Option<Digest>,
+    /// See [`Sample::map_order`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    map_order: Option<u64>,
     /// See [`Sample::is_served`].
     is_served: bool,
     /// See [`Sample::tag`].
@@ -93,7 +96,12 @@ impl MachineInfo {
     }
 
     fn sample(&self) -> Option<Sample> {
-        Some(Sample { digest: self.digest?, is_served: self.is_served, tag: self.tag })
+        Some(Sample {
+            digest: self.digest?,
+            map_order: self.map_order,
+            is_served: self.is_served,
+            tag: self.tag,
+        })
     }
 }
 
@@ -120,6 +128,7 @@ impl MachineInfoRequest {
             command_schema: common.machine.command_schema(),
             state_schema: common.machine.state_schema(),
             digest: sample.map(|sample| sample.digest),
+            map_order: sample.and_then(|sample| sample.map_order),
             is_served: sample.is_some_and(|sample| sample.is_served),
             tag: sample.map_or(0, |sample| sample.tag),
             period: sampling.map_or(Duration::ZERO, |sampling| sampling.needed_period),

@@ -229,12 +229,13 @@ fn edited_program_keeps_its_state_after_a_signal_and_is_refused_after_a_kill() -
         Err(_) => {}
     }
     let data = devts_harness::Directory::new("edited-apply");
+    let binary = std::env::current_exe()?;
     let start = |fee: &str| {
-        let mut program = std::process::Command::new(std::env::current_exe()?);
+        let mut program = std::process::Command::new(&binary);
         program.args(["bugs::edited_apply::edited_program", "--nocapture"]);
         program.env(FEE, fee).env("DEVTS_DATA", data.path());
         program.env("DEVTS_BIND", format!("127.0.0.1:{}", devts_harness::free_port()?));
-        Child::start(format!("fee {fee}"), program.env("DEVTS_DRAIN", "0s"))
+        Child::start(format!("fee {fee}"), &mut program)
     };
     let mut first = start("1")?;
     first.stdout().wait_for_line("balance 99")?;

@@ -8,6 +8,7 @@ mod failing_commands;
 mod false_alarms;
 mod no_majority;
 mod odd_values;
+mod orders;
 mod other_stores;
 mod random;
 mod stuck;
