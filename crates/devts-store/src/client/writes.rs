@@ -122,12 +122,11 @@ impl Client {
         let mut refused = StoreError::NoMajority;
         loop {
             let routed = write.clone();
-            let find = move |server: &mut Server, cx: &mut Cx| match server
-                .refusal()
-                .filter(|_| matches!(Namespace::of(&routed.key), Namespace::Users))
-            {
-                Some(refusal) => Err(refusal),
-                None => Ok(server.leader(cx.id()).map(|leader| Route::to(leader, routed, server, cx))),
+            let find = move |server: &mut Server, cx: &mut Cx| {
+                if let (Namespace::Users, Some(refusal)) = (Namespace::of(&routed.key), server.refusal()) {
+                    return Err(refusal);
+                }
+                Ok(server.leader(cx.id()).map(|leader| Route::to(leader, routed, server, cx)))
             };
             let found = self.node.with(find).await??;
             // A request with a zero timeout would hide the real cause. So would a late one in a busy store.

@@ -153,8 +153,9 @@ pub trait DiskMachine: Send + 'static {
     /// records. With `None`, **the replicas are not compared**, and may give different answers unnoticed.
     ///
     /// A replica that differs from a majority stops, and so does a store in which no majority agrees. Healthy
-    /// replicas must therefore yield the same records after the same commands. Keys with their values qualify, and the pages of a file usually do not. Leave out
-    /// the position. The order of the records is ignored, so each must include its table and its key.
+    /// replicas must therefore yield the same records after the same commands. Keys with their values
+    /// qualify, and the pages of a file usually do not. Leave out the position. The order of the records is
+    /// ignored, so each must include its table and its key.
     ///
     /// Only records with equal tags are compared. Change the tag whenever a release changes the records of an
     /// unchanged state, or its first instance would stop during a rolling upgrade.

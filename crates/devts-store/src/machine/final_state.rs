@@ -6,6 +6,7 @@ use super::base::EncodedState;
 use super::compactor::{Compactor, Source, Task};
 use super::digest::Digest;
 use super::replay::DecodedMachine;
+use super::state_thread::StateThread;
 use crate::storage::encoded::{BaseState, EncodedMachine};
 
 /// The running state of a node that applies no further command.
@@ -32,8 +33,12 @@ impl FinalState {
 
 impl FinalEncoding {
     /// Returns the base that replaces all commands of `encoded`.
-    pub(crate) fn into_base(self, encoded: &EncodedMachine) -> Result<BaseState, String> {
+    pub(crate) fn into_base(
+        self,
+        encoded: EncodedMachine,
+        thread: &StateThread,
+    ) -> Result<BaseState, String> {
         let task = Task { index: encoded.last(), source: Source::Served(self.state), takes_sample: false };
-        Ok(self.compactor.compact(encoded, task)?.base)
+        thread.run(encoded, move |encoded| Ok(self.compactor.compact(&encoded, task)?.base))
     }
 }

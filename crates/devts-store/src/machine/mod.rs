@@ -94,8 +94,8 @@ use timers::{PendingTimers, Refusals};
 /// # Upgrades
 ///
 /// States and commands are stored in CBOR, with the names of their fields and variants. A graceful stop
-/// stores the state. After a crash, a node replays its last commands with the binary that it runs then, and does
-/// not start if that changes the state. A replica that lags applies them with its own binary too. So once a store
+/// stores the state. After a crash, a node replays its last commands with the binary that it runs then, and checks
+/// the result against its last sample. A replica that lags applies them with its own binary too. So once a store
 /// is in production:
 ///
 /// - Never change what a command does. Add a variant instead. Until all nodes know it,

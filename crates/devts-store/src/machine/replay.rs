@@ -146,10 +146,13 @@ impl DecodedMachine {
         // These commands have completed before, and a migration among them may take minutes.
         scratch.activity.unmeasured(|| loaded.replay(scratch, triage, encoded, 0..=sample.index))?;
         // An operator who gives up a command knows that this changes the state.
-        let has_skipped = loaded.last_skipped > 0;
-        let content = || loaded.write(scratch)?.digest().map(|digest| digest.content);
-        if !has_skipped && content() != Ok(sample.content) {
-            return Ok(None);
+        if loaded.last_skipped == 0 {
+            let read_errors = scratch.read_errors();
+            match loaded.write(scratch).and_then(|state| state.digest()) {
+                Ok(digest) if digest.content == sample.content => {}
+                Err(why) if scratch.read_errors() > read_errors => return Err(why),
+                Ok(_) | Err(_) => return Ok(None), // the sampled state could be encoded
+            }
         }
         loaded.replay(scratch, triage, encoded, sample.index + 1..=u64::MAX)?;
         Ok(Some(loaded))

@@ -177,13 +177,14 @@ impl RunningMachine {
 
     /// Encodes the running state for a backup, unless that would block the node for long without any sign
     /// that it is needed.
-    pub(crate) fn served_state(&self, encoded: &EncodedMachine) -> Option<ServedState> {
-        let is_needed = self.has_diverged || can_encode_in_turn(encoded);
-        is_needed.then(|| ServedState {
+    pub(crate) fn served_state(&self, encoded: &EncodedMachine) -> ServedState {
+        let is_encoded = self.has_diverged || can_encode_in_turn(encoded);
+        ServedState {
             compactor: self.compactor(),
-            state: self.running.encode(),
+            thread: self.thread.clone(),
+            state: is_encoded.then(|| self.running.encode()),
             has_diverged: self.has_diverged,
-        })
+        }
     }
 
     /// Encodes the running state, and returns its length with the blocking work that computes its digest.
@@ -333,8 +334,9 @@ impl RunningMachine {
                 self.compaction.failed(running.index, running.started, node.now());
                 let name = self.machine_type.name;
                 let text = format!(
-                    "cannot store the state of `{name}`: {why}. Remove or change that value with a command. Until \
-                     then the node keeps all commands instead, and refuses them once they exceed `MAX_BYTES`"
+                    "cannot store the state of `{name}`: {why}. If a value is the cause, remove or change it with \
+                     a command. Until then the node keeps all commands instead, and refuses them once they exceed \
+                     `MAX_BYTES`"
                 );
                 warn_throttled(node, LOG_TARGET, "state", text);
                 return None;

@@ -127,7 +127,9 @@ impl Driver {
     fn note_drained(&mut self, now: Instant) {
         self.engine.refuse_calls();
         let stopping = Stopping::new(now, self.core.leave_timeouts().flush);
+        let latest = stopping.deadline;
         let stopping = self.stopping.get_or_insert(stopping);
+        stopping.deadline = stopping.deadline.min(latest); // without the extension that the hook has not used
         stopping.drained = true;
         let for_state = self.core.log.as_ref().map_or(Duration::ZERO, |log| log.time_for_checkpoint());
         stopping.deadline = stopping.deadline + for_state;

@@ -125,7 +125,7 @@ impl Core {
     }
 
     /// Gives the `stopping` hook as much of the `wanted` time as fits into the deadline of the stop, and
-    /// returns that time. The reserve for leaving stays with the other nodes of the process.
+    /// returns that time. Of the reserve for leaving, it gets only half of this node's share.
     pub(crate) fn extend_stop(&self, wanted: Duration) -> Duration {
         let flush = self.leave_timeouts().flush;
         let granted = wanted.min(self.until_stop_deadline().saturating_sub(LEAVE).max(flush / 2));

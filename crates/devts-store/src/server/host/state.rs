@@ -134,14 +134,14 @@ impl Host {
         self.disk()?.files_ahead_of_log(replica)
     }
 
-    /// Returns the running state, if a backup should be compared with it.
+    /// Returns the running state, if it is in memory.
     pub(in crate::server) fn served_state(
         &self,
         machine: &RunningMachine,
         stored: &EncodedMachine,
     ) -> Option<ServedState> {
         match self.0 {
-            Kind::Memory => machine.served_state(stored),
+            Kind::Memory => Some(machine.served_state(stored)),
             Kind::None | Kind::Disk(_) => None,
         }
     }

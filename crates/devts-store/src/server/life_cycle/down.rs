@@ -1,7 +1,7 @@
 //! A store that stays *down*: it cannot apply a command, and its node keeps running without a replica.
 //!
-//! Any other failure ends the process, because a restart may cure it. But a command that has failed again after
-//! a restart would end the process at every start, and with it the other stores of that process.
+//! A failure normally ends the process, so that a supervisor restarts it. But a command that has failed again after
+//! a restart does so on every instance at every start, which would end the other stores of the cluster too.
 
 use super::known::peers_in_view;
 use super::phase::Closure;
@@ -13,6 +13,7 @@ use crate::server::health::readiness::Objection;
 use crate::status::{Status, StatusRequest};
 use crate::storage::archive::is_store_kind;
 use crate::support::logging::{log_line, with_store_name};
+use devts::__private::founding::{Holding, set_holding};
 use devts::errors::RequestError;
 use devts::{Cluster, NodeId};
 use futures_util::future::join_all;
@@ -85,6 +86,7 @@ impl Server {
             Down { index, error, do_peers_serve: true, next_poll: cx.now(), other_store_seen_at: cx.now() };
         self.close(Closure::Down, cx);
         self.common.down = Some(down);
+        set_holding(cx, Holding::Data); // the failure may have come before the first report
         self.common.machine.abandon(cx);
         self.common.watchers.end_feeds_of_users();
         self.review_calls(cx);

@@ -18,7 +18,7 @@ use crate::storage::encoded::EncodedMachine;
 use crate::storage::journal::rewrite;
 use crate::storage::lost_store;
 use crate::storage::progress::Remembered;
-use crate::storage::record::{RecoveredState, read};
+use crate::storage::record::{DiskId, RecoveredState, read};
 use crate::storage::retained::RetainedLog;
 use crate::storage::scratch::Scratch;
 use crate::storage::temporary::Purpose;
@@ -146,10 +146,7 @@ impl Opener {
         self.triage.trace.start(if stored.is_some() { last_index } else { u64::MAX }); // a backup has no log
         let diverged = Mark::Diverged.check(&self.directory, stored.is_some() && !self.has_new_files)?;
         let refusal = diverged.or(Mark::Copy.check(&self.directory, stored.is_some())?);
-        let base = stored.as_ref().map_or(u64::MAX, |stored| stored.saved.map.machine.base().index);
-        let sample = StoredSample::load(&**disk, me)?.filter(|sample| sample.index > base);
-        let is_replay_unchecked = sample.is_some_and(|sample| sample.schema != self.state_schema);
-        let sample = sample.filter(|_| !is_replay_unchecked);
+        let (sample, is_replay_unchecked) = self.sample_to_reproduce(stored.as_ref(), me)?;
         let contents = match (refusal, stored, archive.zip(name)) {
             (Some(why), ..) => Err(why),
             (None, Some(mut stored), _) => {
@@ -181,6 +178,20 @@ impl Opener {
         })
     }
 
+    /// Returns the stored sample if a replay leads to it. Also returns whether there is one that this binary cannot
+    /// compare.
+    fn sample_to_reproduce(
+        &self,
+        stored: Option<&RecoveredState>,
+        me: DiskId,
+    ) -> Result<(Option<StoredSample>, bool), DataError> {
+        let base = stored.map_or(u64::MAX, |stored| stored.saved.map.machine.base().index);
+        Ok(match StoredSample::load(&*self.disk, me)?.filter(|sample| sample.index > base) {
+            Some(sample) if sample.schema != self.state_schema => (None, true),
+            sample => (sample, false),
+        })
+    }
+
     fn load_backup(&self, archive: &Archive, name: &str) -> Result<Contents, String> {
         let mut data =
             backup::select(archive, self.machine_type.kind).map_err(|why| format!("`{name}` {why}"))?;
@@ -202,8 +213,8 @@ impl Opener {
         sample: Option<StoredSample>,
     ) -> Result<DecodedMachine, String> {
         let head = stored.saved.map.machine.base().head.clone();
-        let sample = sample.filter(|sample| apply_stored(stored, sample.index, sample.applied));
-        let loaded = self.decode(&mut stored.saved.map.machine, sample)?;
+        let has_commands = sample.is_some_and(|sample| apply_stored(stored, sample.index, sample.applied));
+        let loaded = self.decode(&mut stored.saved.map.machine, sample.filter(|_| has_commands))?;
         if stored.saved.map.machine.base().head != head {
             // On a full disk the records stay buffered, and the next commit retries them.
             if let Err(error) = rewrite(journal, stored)

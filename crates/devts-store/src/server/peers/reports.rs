@@ -135,6 +135,9 @@ impl Server {
     /// no progress, so it does not change what the peers remember.
     pub(in crate::server) fn report_failed_disk(&self, state: State, cx: &Cx) {
         let known = self.phase.known();
+        if known.me == 0 {
+            return; // the store has gone down while it was opened, so the peers count its disk as absent
+        }
         let is_abstaining = known.rollback.is_abstaining();
         let fitness = Fitness { is_abstaining, is_stalled: true, supply: Supply::Ample, state };
         // A closed node ignores each `Hello`, so `known` does not learn of a peer that has returned.

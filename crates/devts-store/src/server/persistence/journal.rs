@@ -11,6 +11,7 @@ use crate::server::life_cycle::phase::Fault;
 use crate::server::member::Member;
 use crate::storage::journal::{Records, StartedCheckpoint, write};
 use crate::support::logging::log_line;
+use devts::Cluster;
 use devts::rt::is_full;
 use devts::toolkit::unblock_disk;
 use log::Level;
@@ -21,6 +22,8 @@ pub(super) const LOG_TARGET: &str = "devts_nodes::store::server::disk";
 
 /// The delay before a write is retried on a full disk.
 const FULL_RETRY: Duration = Duration::from_secs(1);
+/// How often the last turn checks whether a write has ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The result of a write to the journal.
 pub(super) type JournalWrite = io::Result<Option<StartedCheckpoint>>;
@@ -58,6 +61,19 @@ impl Persistence {
         let journal = self.journal.clone();
         let written = unblock_disk(cx, move || write(&journal, records, state));
         self.write = Polled::start(cx, written, poll_write);
+    }
+
+    /// Waits for the write in progress. The last turn of a node needs this, because no later one takes the result.
+    /// After an error, nothing more may be written.
+    pub(in crate::server) async fn finish_write_in_turn(&mut self, node: &Cluster) -> io::Result<()> {
+        while !self.is_idle() {
+            match self.write.take_output() {
+                Some(written) => self.state = written.map(|_| JournalState::Idle)?,
+                None if self.write.is_running() => node.sleep(POLL_INTERVAL).await,
+                None => return Err(io::Error::other("an earlier write to the journal has failed")),
+            }
+        }
+        Ok(())
     }
 
     /// Makes the journal idle after a successful write. Returns `None` if that write has waited for free

@@ -47,6 +47,10 @@ impl<T: Send + 'static> Polled<T> {
         Polled(Some((future, waker)))
     }
 
+    pub(super) fn is_running(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// Returns when the future last queued a turn. A busy node runs that turn much later.
     pub(super) fn woken_at(&self) -> Option<Duration> {
         *lock(&self.0.as_ref()?.1.woken_at)

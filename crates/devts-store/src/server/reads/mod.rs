@@ -148,7 +148,8 @@ impl Server {
         }
     }
 
-    /// The local reads of a split store still work, so that an operator can find the right state.
+    /// The local reads of a split store still work, so that an operator can find the right state. So do the
+    /// urgent ones of leases and backups, which time out if the store is down.
     #[inline]
     fn refusal_of(&self, read: &Read) -> Option<StoreError> {
         let refusal = self.refusal()?;

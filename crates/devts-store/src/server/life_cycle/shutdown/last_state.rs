@@ -4,7 +4,6 @@
 //! If that fails or runs out of time, the journal stays as it is, and the next start checks its replay against
 //! the [stored sample](crate::machine::stored_sample).
 
-use super::POLL_INTERVAL;
 use crate::server::Server;
 use crate::server::common::Common;
 use crate::server::context::Cx;
@@ -32,11 +31,11 @@ impl Server {
         if !self.common.host.applies_in_turns() || stored.last() == member.initial_base {
             return;
         }
-        let len = stored.state_len() + stored.commands_len();
+        let len = member.replica.map().stored_len() + member.replica.bytes_in_memory();
         let time = extend_stop(cx, MIN_TIME + Duration::from_secs((len / BYTES_PER_SECOND) as u64));
         name_turn(cx, "storing the state of the machine");
         let node = Cluster::clone(cx);
-        let outcome = node.with_timeout(time, member.store_last_state(&mut self.common, &node)).await;
+        let outcome = node.with_timeout(time, member.fold_and_checkpoint(&mut self.common, &node)).await;
         if let Err(why) = outcome.unwrap_or_else(|_| Err(format!("that takes longer than {time:.1?}"))) {
             let text = format!(
                 "cannot store the state before stopping, so the next start replays its last commands: {why}"
@@ -47,7 +46,7 @@ impl Server {
 }
 
 impl Member {
-    async fn store_last_state(&mut self, common: &mut Common, node: &Cluster) -> Result<(), String> {
+    async fn fold_and_checkpoint(&mut self, common: &mut Common, node: &Cluster) -> Result<(), String> {
         if self.persistence.is_full() {
             return Err("the disk is full".into());
         }
@@ -57,12 +56,11 @@ impl Member {
             let (encoding, digest) = unblock_disk(node, move || state.encode()).await?;
             let save = self.sample_saver(stored.last(), common);
             unblock_disk(node, move || save(digest)).await?;
-            let base = unblock_disk(node, move || encoding.into_base(&stored)).await?;
+            let thread = common.machine.thread.clone();
+            let base = unblock_disk(node, move || encoding.into_base(*stored, &thread)).await?;
             discard(node, self.replica.replace_base(base));
         }
-        while self.is_journal_in_use() {
-            node.sleep(POLL_INTERVAL).await;
-        }
+        self.persistence.finish_write_in_turn(node).await.map_err(|error| error.to_string())?;
         let journal = self.persistence.journal().clone();
         let records = self.replica.begin_write();
         let state = self.replica.last_checkpoint();

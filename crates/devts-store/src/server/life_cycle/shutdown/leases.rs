@@ -1,17 +1,18 @@
 //! A graceful shutdown releases the node's leases, so that other nodes need not wait for them to expire.
 
-use super::POLL_INTERVAL;
 use crate::raft::message::ClientRequest;
 use crate::server::Server;
 use crate::server::context::Cx;
 use crate::server::member::Member;
 use crate::storage::journal::write;
 use crate::storage::map::Write;
+use devts::Cluster;
 use devts::toolkit::unblock_disk;
 use std::time::Duration;
 
 /// How long the shutdown waits for lease work to be dropped, and for a journal write in progress.
 const TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Server {
     /// Stops the work of all leases, then releases them.
@@ -53,12 +54,11 @@ impl Member {
         for write in writes {
             self.replica.propose(write.into());
         }
-        while self.is_journal_in_use() && cx.now() < deadline {
-            cx.sleep(POLL_INTERVAL).await;
-        }
-        if self.is_journal_in_use() {
+        let node = Cluster::clone(cx);
+        let earlier_write = self.persistence.finish_write_in_turn(&node);
+        let Ok(Ok(())) = node.with_timeout(deadline.saturating_sub(node.now()), earlier_write).await else {
             return;
-        }
+        };
         let journal = self.persistence.journal().clone();
         // No turn will end this write or the one before it, so the replica counts neither as durable.
         let records = self.replica.begin_write();

@@ -9,19 +9,15 @@ pub(crate) mod standby;
 
 use crate::server::Server;
 use crate::server::context::{Cx, Handle};
-use crate::server::member::Member;
 use crate::server::reads::Reads;
 use crate::support::attempt::first;
 use devts::operations::StopGuard;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join};
-use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a turn may take once the time for the handover is up.
 const LATE_TURN: Duration = Duration::from_millis(500);
-/// How often the last turn checks whether the work that it waits for has ended.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Server {
     /// Starts the task that waits for the stop signal.
@@ -45,14 +41,6 @@ impl Server {
                 self.on_fault(fault, cx);
             }
         })
-    }
-}
-
-impl Member {
-    /// Returns whether a write to the journal is running. The last turn cannot wait for its completion, which
-    /// is a turn too.
-    fn is_journal_in_use(&self) -> bool {
-        Arc::strong_count(self.persistence.journal()) > 1
     }
 }
 
