@@ -190,6 +190,21 @@ mod tests {
         assert!(decode::<Vec<i32>>(&encoded(&["1"])).is_err());
     }
 
+    #[test]
+    fn numeric_keys_are_flattened_but_never_name_a_field_or_variant() {
+        #[derive(Debug, PartialEq, Serialize, Deserialize)]
+        struct Flat {
+            name: u8,
+            #[serde(flatten)]
+            rest: BTreeMap<i64, u8>,
+        }
+        let flat = Flat { name: 1, rest: BTreeMap::from([(-7, 2), (0, 3)]) };
+        assert_eq!(decode(&encoded(&flat)), Ok(flat));
+        assert!(decode::<Old>(b"\xa2\x00\x01\x01\x61x").is_err());
+        assert!(decode::<After>(b"\xa1\x01\x07").is_err());
+        assert!(decode::<After>(b"\xa1\x64Stop\xa1\x00\x07").is_err());
+    }
+
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Unit;
 

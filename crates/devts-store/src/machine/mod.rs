@@ -28,6 +28,7 @@ mod round_trip;
 pub(crate) mod running;
 pub(crate) mod samples;
 pub(crate) mod served;
+mod state_codec;
 pub(crate) mod state_thread;
 mod state_writer;
 pub(crate) mod stored_sample;

@@ -38,6 +38,8 @@ pub(super) struct Reader<'de> {
     /// Whether the next item is a map key. JSON keys are always strings, so numbers and numeric strings are
     /// interchangeable in keys.
     is_key: bool,
+    /// Whether the next key names a field or a variant. Derived code would take a number for its position.
+    is_name: bool,
 }
 
 impl<'de> Read<'de> for Reader<'de> {
@@ -74,7 +76,7 @@ impl<'de> Read<'de> for Reader<'de> {
 
 impl<'de> Reader<'de> {
     pub(super) fn new(bytes: &'de [u8], depth: u32) -> Reader<'de> {
-        Reader { bytes, input: None, depth, is_key: false }
+        Reader { bytes, input: None, depth, is_key: false, is_name: false }
     }
 
     /// Returns the next bytes. They are empty only at the end of the input.
@@ -116,15 +118,20 @@ impl<'de> Reader<'de> {
         self.items(left)
     }
 
+    /// Enters a map whose keys name fields or a variant.
+    fn named_map(&mut self) -> Result<Items<'_, 'de>, Error> {
+        Ok(Items { has_names: true, ..self.map()? })
+    }
+
     fn items(&mut self, left: Option<usize>) -> Result<Items<'_, 'de>, Error> {
         let outer_depth = self.depth;
         self.enter()?;
-        Ok(Items { reader: self, left, outer_depth })
+        Ok(Items { reader: self, left, outer_depth, has_names: false })
     }
 
     /// Returns an empty map that consumes neither input nor nesting depth.
     fn no_items(&mut self) -> Items<'_, 'de> {
-        Items { outer_depth: self.depth, reader: self, left: Some(0) }
+        Items { outer_depth: self.depth, reader: self, left: Some(0), has_names: false }
     }
 
     fn scalar(&mut self) -> Result<Scalar<'de>, Error> {
@@ -179,7 +186,7 @@ impl<'de> Reader<'de> {
     /// Enters an enum, which is either a variant name or a map from the variant name to its content.
     fn variant(&mut self) -> Result<(Items<'_, 'de>, Option<Cow<'de, str>>), Error> {
         if self.next()?.1 == major::MAP {
-            return Ok((self.map()?, None));
+            return Ok((self.named_map()?, None));
         }
         let items = self.items(Some(0))?;
         let name = items.reader.text()?;
@@ -327,7 +334,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         match self.next()? {
-            (_, major::MAP) => self.map()?.visit_map(visitor),
+            (_, major::MAP) => self.named_map()?.visit_map(visitor),
             (marker::NULL | marker::UNDEFINED | EMPTY, _) => {
                 self.advance(1);
                 self.no_items().visit_map(visitor)
@@ -352,12 +359,19 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         Ok(value)
     }
 
+    /// A struct with `flatten` is a map, and reads all its keys with this method. So those may be other
+    /// scalars than text. Bytes are rejected, so that keys such as UUIDs are encoded in their human-readable
+    /// form, in which all releases store and compare them.
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         if let Some(name) = self.buffered_name() {
             return visitor.visit_str(name?);
         }
-        self.next()?;
-        self.visit_text(visitor)
+        match self.next()?.1 {
+            major::UNSIGNED | major::NEGATIVE | major::SIMPLE if self.is_key && !self.is_name => {
+                self.scalar()?.visit(visitor)
+            }
+            _ => self.visit_text(visitor),
+        }
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -429,9 +443,11 @@ impl<'de> VariantAccess<'de> for Variant<'_, '_, 'de> {
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
+        let reader = &mut *self.items.reader;
         match self.name {
-            Some(_) => self.items.reader.no_items().visit_map(visitor),
-            None => self.items.reader.deserialize_any(visitor),
+            Some(_) => reader.no_items().visit_map(visitor),
+            None if reader.next()?.1 == major::MAP => reader.named_map()?.visit_map(visitor),
+            None => reader.deserialize_any(visitor),
         }
     }
 }
@@ -443,6 +459,8 @@ struct Items<'a, 'de> {
     left: Option<usize>,
     /// The reader's remaining nesting depth after the last item.
     outer_depth: u32,
+    /// Whether the keys name fields or a variant.
+    has_names: bool,
 }
 
 impl<'de> Items<'_, 'de> {
@@ -502,6 +520,7 @@ impl<'de> MapAccess<'de> for &mut Items<'_, 'de> {
             return Ok(None);
         }
         self.reader.is_key = true;
+        self.reader.is_name = self.has_names;
         let key = seed.deserialize(&mut *self.reader);
         self.reader.is_key = false;
         key.map(Some)

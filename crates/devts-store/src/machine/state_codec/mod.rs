@@ -1,0 +1,4 @@
+//! Tests of the encoding of states.
+
+#[cfg(test)]
+mod tests;
