@@ -1,8 +1,7 @@
 //! Limits the nesting depth of values. postcard has no such limit, so a message of a recursive type could
 //! otherwise overflow the stack.
 //!
-//! A state may be nested more deeply than a message. It is then encoded or decoded on a thread with a larger
-//! stack.
+//! A state may be nested more deeply than a message. It is then encoded or decoded on a larger stack.
 
 use serde::de::{
     DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess, Visitor,
@@ -15,9 +14,10 @@ use std::thread;
 /// The maximum nesting depth of a message. In a debug build, a type with 400 bytes of fields per level needs
 /// 600 KiB of stack at this depth, out of a thread's 2 MiB.
 pub(super) const MAX_DEPTH: u32 = 128;
-/// The maximum nesting depth of a state, and the stack size to support it.
-const MAX_STATE_DEPTH: u32 = 1024;
-const STACK: usize = 64 << 20;
+/// The maximum nesting depth of a state.
+pub const MAX_STATE_DEPTH: u32 = 1024;
+/// The size of a stack that supports [`MAX_STATE_DEPTH`].
+pub const STATE_STACK: usize = 64 << 20;
 
 thread_local! {
     static LIMIT: Cell<u32> = const { Cell::new(MAX_DEPTH) };
@@ -52,15 +52,27 @@ fn run_with_state_depth(state: &mut (dyn FnMut() + Send)) {
         return;
     }
     thread::scope(|scope| {
-        let deep = || {
-            LIMIT.set(MAX_STATE_DEPTH);
-            state();
-        };
+        let deep = || with_state_limit(state);
         // Without a thread, the caller gets the error of the first attempt.
-        if let Ok(thread) = thread::Builder::new().stack_size(STACK).spawn_scoped(scope, deep) {
+        if let Ok(thread) = thread::Builder::new().stack_size(STATE_STACK).spawn_scoped(scope, deep) {
             thread.join().unwrap_or_else(|panic| resume_unwind(panic));
         }
     });
+}
+
+/// Runs a closure with the depth limit for states. The caller must provide a stack of [`STATE_STACK`] bytes.
+pub fn with_state_limit<T>(state: impl FnOnce() -> T) -> T {
+    /// Restores the previous limit, even if the user's code panics.
+    struct Restore(u32);
+
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            LIMIT.set(self.0);
+        }
+    }
+
+    let _restore = Restore(LIMIT.replace(MAX_STATE_DEPTH));
+    state()
 }
 
 /// Wraps serde's deserializers, visitors and accessors, and counts the remaining depth.

@@ -10,8 +10,8 @@ mod verify;
 mod writer;
 
 pub use cbor::stream::{read_cbor_seed, write_cbor};
-pub use depth::with_state_depth;
 use depth::{Bounded, MAX_DEPTH};
+pub use depth::{MAX_STATE_DEPTH, STATE_STACK, with_state_depth, with_state_limit};
 use lossless::Loss;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, DeserializeSeed};

@@ -1,7 +1,8 @@
 //! Type erasure for the state machine. All other code reaches the user's `Machine` through this file.
 
 use super::filter::Field;
-use super::format::{decode, decode_state, guard, visit_names};
+use super::format::{decode, visit_names};
+use super::state_codec;
 use super::state_writer::write_in_memory;
 use super::{At, Machine};
 use crate::storage::archive::STORE;
@@ -9,7 +10,7 @@ use crate::storage::blob::Blob;
 use crate::support::sync::lock;
 use bytes::Bytes;
 use devts::Cluster;
-use devts::toolkit::{schema_of, write_cbor};
+use devts::toolkit::schema_of;
 use devts_codec::encode::CborNotes;
 use std::any::{Any, TypeId};
 use std::collections::BTreeSet;
@@ -57,8 +58,7 @@ impl<M: Machine> AnyMachine for M {
     }
 
     fn write(&self, representation: Representation, out: &mut dyn FnMut(&[u8])) -> Result<CborNotes, String> {
-        let is_human_readable = representation == Representation::HumanReadable;
-        guard(|| write_cbor(self, is_human_readable, out).map_err(|error| error.to_string()))
+        state_codec::write(self, representation == Representation::HumanReadable, out)
     }
 
     fn publish_gauges(&self, node: &Cluster, time: Duration) {
@@ -112,7 +112,7 @@ impl MachineType {
             max_command_bytes: M::MAX_COMMAND_BYTES,
             log_bytes: M::DISK_MACHINE_LOG_BYTES,
             default: || Box::new(M::default()),
-            decode: |bytes, hides| Ok(Box::new(decode_state::<M>(bytes, hides)?)),
+            decode: |bytes, hides| Ok(Box::new(state_codec::read::<M>(bytes, hides)?)),
             makes_room: |command| decode(command).ok().map(|command| M::makes_room(&command)),
             visit_command: visit_names::<M::Command>,
             encode_reply: |reply| {

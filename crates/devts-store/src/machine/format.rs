@@ -1,10 +1,10 @@
-//! The encoding of commands and states on disk and on the wire: CBOR with named fields.
+//! The encoding of commands on disk and on the wire: CBOR with named fields. A state has the same format, but
+//! [its own functions](super::state_codec).
 
 use super::filter::{Field, Filtered};
-use crate::storage::blob::Blob;
 use crate::support::panic::panic_message;
 use bytes::Bytes;
-use devts::toolkit::{from_cbor_seed, read_cbor_seed, to_cbor_unchecked};
+use devts::toolkit::{from_cbor_seed, to_cbor_unchecked};
 use devts_codec::encode::{Codec, DecodeError, Decoder};
 use devts_codec::schema::{self, Check, RoundTripFn};
 use serde::Serialize;
@@ -29,12 +29,7 @@ pub(crate) fn panicked(message: &str) -> String {
 
 /// Decodes a user's value. Fails on an unknown field, because dropping it would make this node diverge.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    decode_hiding(bytes, &|_| false)
-}
-
-/// Like [`decode`], as if the input did not contain the fields for which `hides` returns true.
-fn decode_hiding<T: DeserializeOwned>(bytes: &[u8], hides: &dyn Fn(Field<'_>) -> bool) -> Result<T, String> {
-    guard(|| from_cbor_seed(bytes, Filtered::new(PhantomData, hides)).map_err(|error| error.to_string()))
+    guard(|| Strict::decode(bytes).map_err(|error| error.to_string()))
 }
 
 /// Shows each field and variant of a user's value to `visit`, as far as the value can be decoded.
@@ -46,24 +41,6 @@ pub(super) fn visit_names<T: DeserializeOwned>(bytes: &[u8], visit: &dyn Fn(Fiel
     _ = catch(|| from_cbor_seed(bytes, Filtered::new(PhantomData::<T>, &hides).showing_variants()));
 }
 
-/// Like [`decode_hiding`], but reads a file in pieces.
-pub(super) fn decode_state<T: DeserializeOwned>(
-    state: &Blob,
-    hides: &dyn Fn(Field<'_>) -> bool,
-) -> Result<T, String> {
-    if let Blob::File(..) = state {
-        let seed = Filtered::new(PhantomData::<T>, hides);
-        match guard(|| read_cbor_seed(&mut state.clone(), seed).map_err(|error| error.to_string()))? {
-            Ok(decoded) => return Ok(decoded),
-            // Compactions routinely hide a required field, which must not load the whole state.
-            Err(error) if is_missing_field(&error.to_string()) => return Err(error.to_string()),
-            // A handwritten `Deserialize` may ask for a `&str`, which needs the whole input in memory.
-            Err(_) => {}
-        }
-    }
-    decode_hiding(&state.clone().into_bytes().map_err(|error| error.to_string())?, hides)
-}
-
 /// Returns whether decoding has failed because a required field is missing. serde reports that only as text.
 pub(super) fn is_missing_field(why: &str) -> bool {
     why.contains("missing field")
@@ -72,7 +49,7 @@ pub(super) fn is_missing_field(why: &str) -> bool {
 /// Encodes a value without verifying that it round-trips.
 pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, String> {
     let bytes = guard(|| to_cbor_unchecked(value).map_err(|error| error.to_string()))?;
-    // Commands and states stay in memory for long, so they must not keep the spare capacity of their buffer.
+    // The result may stay in memory for long, so it must not keep the spare capacity of its buffer.
     Ok(bytes.into_boxed_slice().into())
 }
 
@@ -83,7 +60,7 @@ pub(crate) fn encode_checked<T: Serialize + DeserializeOwned>(value: &T) -> Resu
     Ok(guard(encode)?.into())
 }
 
-/// Decodes as [`decode`] does.
+/// Decodes CBOR, and fails on an unknown field.
 enum Strict {}
 
 impl Decoder for Strict {

@@ -8,9 +8,10 @@ use crate::machine::Machine;
 use crate::machine::digest::Digest;
 use crate::machine::erased::{AnyMachine, MachineType};
 use crate::machine::events::collector::{Collector, describe};
-use crate::machine::format::{decode, encode, guard, visit_names};
+use crate::machine::format::{guard, visit_names};
 use crate::machine::map_order;
 use crate::machine::replay::Input;
+use crate::machine::state_codec;
 use crate::machine::state_writer::{Written, write_in_memory};
 use crate::machine::timers::PendingTimers;
 use crate::storage::scratch::Scratch;
@@ -106,10 +107,10 @@ impl<M: Machine> Reference<M> {
 
     /// Decodes the state, unless it is large and this command is left out.
     fn copy_for(&self, index: u64) -> Option<Result<Instance<M>, String>> {
-        let encoded = self.encoded.clone().or_else(|| encode(&self.instance.state).ok())?;
+        let encoded = self.encoded.clone().or_else(|| self.instance.state.encode().ok())?;
         let one_in = encoded.len().div_ceil(SMALL_STATE_BYTES) as u64;
         let timers = &self.instance.timers;
-        Choice::Copy.is_drawn(index, one_in).then(|| match decode(&encoded) {
+        Choice::Copy.is_drawn(index, one_in).then(|| match state_codec::read(&encoded.into(), &|_| false) {
             Ok(state) => Ok(Instance { state, timers: timers.clone() }),
             Err(why) => Err(format!("the state before it cannot be decoded: {why}")),
         })

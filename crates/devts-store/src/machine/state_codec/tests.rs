@@ -99,6 +99,21 @@ fn any_command_is_read_back_unless_serde_cannot_represent_it() {
     });
 }
 
+/// The main thread of Windows has such a stack. Only dropping the state recurses on it.
+#[test]
+fn deepest_state_needs_no_large_stack_from_its_caller() {
+    let test = || {
+        let machine_type = MachineType::of::<State<serde_json::Value>>();
+        let within = |inner, _| serde_json::Value::from_iter([("inner", inner)]);
+        let nested = |levels| State(vec![(1..levels).fold(serde_json::Value::Null, within)]);
+        let bytes = store(machine_type, &nested(1024)).unwrap();
+        assert_eq!((machine_type.decode)(&bytes.into(), &|_| false).map(drop), Ok(()));
+        assert!(store(machine_type, &nested(1025)).unwrap_err().contains("more than 1024 levels"));
+        assert!(encode_checked(&nested(129)).unwrap_err().contains("more than 128"), "a command");
+    };
+    std::thread::Builder::new().stack_size(1 << 20).spawn(test).unwrap().join().unwrap();
+}
+
 /// Like `Uuid`, this is written as bytes or as text, and is read from both in either representation.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Id(String);
