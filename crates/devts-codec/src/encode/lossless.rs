@@ -2,6 +2,7 @@
 //! deeply, and `Some(None)`, which CBOR encodes as `None`.
 
 use super::CodecError;
+use super::failure_path::note_failure_in;
 use super::verify::{
     LARGE_MAP_LEN, note_large_custom_map, note_skipped_field, note_special, use_human_readable,
 };
@@ -98,7 +99,7 @@ impl<T: Serialize + ?Sized> Serialize for Lossless<'_, T> {
     fn serialize<S: Serializer>(&self, inner: S) -> Result<S::Ok, S::Error> {
         let Lossless { value, context, in_some } = *self;
         let of = if size_of_val(value) > 0 { type_name::<T>() } else { "()" };
-        value.serialize(Checked { inner, context, in_some, of, keys_until_large: 0 })
+        value.serialize(Checked { inner, context, in_some, of, keys_until_large: 0, variant: None })
     }
 }
 
@@ -111,12 +112,21 @@ pub(super) struct Checked<'a, S> {
     of: &'static str,
     /// The number of further keys that make a custom map large. It is 0 for any other value.
     keys_until_large: usize,
+    /// The name of the variant whose fields this serializes.
+    variant: Option<&'static str>,
 }
 
 impl<'a, S> Checked<'a, S> {
     #[inline]
     fn compound<C, E>(context: Context<'a>, inner: Result<C, E>) -> Result<Checked<'a, C>, E> {
-        inner.map(|inner| Checked { inner, context, in_some: false, of: "", keys_until_large: 0 })
+        inner.map(|inner| Checked {
+            inner,
+            context,
+            in_some: false,
+            of: "",
+            keys_until_large: 0,
+            variant: None,
+        })
     }
 
     #[inline]
@@ -171,12 +181,13 @@ macro_rules! leaves {
 }
 
 /// Implements the methods for compound values by wrapping their parts. The literal is the number of nesting
-/// levels that the value adds.
+/// levels that the value adds. A variant also passes on its name.
 macro_rules! compounds {
-    ($($method:ident($($arg:ident: $type:ty),*) -> $compound:ident $levels:literal;)*) => {$(
+    ($($method:ident($($arg:ident: $type:ty),*) -> $compound:ident $levels:literal $(, $variant:ident)?;)*) => {$(
         #[inline]
         fn $method(self, $($arg: $type),*) -> Result<Self::$compound, S::Error> {
             Self::compound(self.context.within($levels)?, self.inner.$method($($arg),*))
+                $(.map(|compound| Checked { variant: Some($variant), ..compound }))?
         }
     )*};
 }
@@ -214,9 +225,9 @@ impl<'a, S: Serializer> Serializer for Checked<'a, S> {
         serialize_seq(len: Option<usize>) -> SerializeSeq 1;
         serialize_tuple(len: usize) -> SerializeTuple 1;
         serialize_tuple_struct(name: &'static str, len: usize) -> SerializeTupleStruct 1;
-        serialize_tuple_variant(name: &'static str, index: u32, variant: &'static str, len: usize) -> SerializeTupleVariant 2;
+        serialize_tuple_variant(name: &'static str, index: u32, variant: &'static str, len: usize) -> SerializeTupleVariant 2, variant;
         serialize_struct(name: &'static str, len: usize) -> SerializeStruct 1;
-        serialize_struct_variant(name: &'static str, index: u32, variant: &'static str, len: usize) -> SerializeStructVariant 2;
+        serialize_struct_variant(name: &'static str, index: u32, variant: &'static str, len: usize) -> SerializeStructVariant 2, variant;
     }
 
     #[inline]
@@ -287,7 +298,9 @@ impl<'a, S: Serializer> Serializer for Checked<'a, S> {
         value: &T,
     ) -> Result<S::Ok, S::Error> {
         let value = Lossless { value, context: self.context.within(1)?, in_some: false };
-        self.inner.serialize_newtype_variant(name, index, variant, &value)
+        self.inner
+            .serialize_newtype_variant(name, index, variant, &value)
+            .inspect_err(|_| note_failure_in(variant))
     }
 
     #[inline]
@@ -311,7 +324,12 @@ macro_rules! parts {
                 #[inline]
                 fn $method<T: Serialize + ?Sized>(&mut self, $($key: &'static str,)? value: &T) -> Result<(), S::Error> {
                     let value = self.$part(value);
-                    self.inner.$method($($key,)? &value)
+                    let written = self.inner.$method($($key,)? &value);
+                    if written.is_err() {
+                        $(note_failure_in($key);)?
+                        self.variant.into_iter().for_each(note_failure_in);
+                    }
+                    written
                 }
             )*
             $(

@@ -3,6 +3,7 @@
 
 mod cbor;
 mod depth;
+mod failure_path;
 mod lossless;
 mod scratch;
 mod unknown_fields;
@@ -12,6 +13,7 @@ mod writer;
 pub use cbor::stream::{read_cbor_seed, write_cbor};
 use depth::{Bounded, MAX_DEPTH};
 pub use depth::{MAX_STATE_DEPTH, STATE_STACK, with_state_depth, with_state_limit};
+pub use failure_path::{note_failure_in, with_failure_path};
 use lossless::Loss;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, DeserializeSeed};

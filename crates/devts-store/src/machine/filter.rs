@@ -2,7 +2,10 @@
 //!
 //! A field that is neither hidden nor known to the type is an error: ignoring it would silently lose data.
 //! Fields inside `flatten`, `tag` and `untagged` are not visible here, because serde buffers those values.
+//!
+//! The adapter also notes the fields and variants through which an error passes.
 
+use devts_codec::encode::note_failure_in;
 use serde::de::value::StrDeserializer;
 use serde::de::{
     DeserializeSeed, Deserializer, EnumAccess, Error, IgnoredAny, MapAccess, SeqAccess, VariantAccess,
@@ -225,7 +228,11 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Entries<'_, A> {
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, A::Error> {
-        self.map.next_value_seed(self.value_scope.wrap(seed))
+        let value = self.map.next_value_seed(self.value_scope.wrap(seed));
+        if value.is_err() && self.scope.names.is_some() {
+            note_failure_in(self.value_scope.parent);
+        }
+        value
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -262,15 +269,21 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Filtered<'_, A> {
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, A::Error> {
-        self.inner.newtype_variant_seed(self.scope.wrap(seed))
+        self.inner
+            .newtype_variant_seed(self.scope.wrap(seed))
+            .inspect_err(|_| note_failure_in(self.scope.parent))
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, A::Error> {
-        self.inner.tuple_variant(len, self.scope.wrap(visitor))
+        self.inner
+            .tuple_variant(len, self.scope.wrap(visitor))
+            .inspect_err(|_| note_failure_in(self.scope.parent))
     }
 
     fn struct_variant<V: Visitor<'de>>(self, fields: Names, visitor: V) -> Result<V::Value, A::Error> {
-        self.inner.struct_variant(fields, self.scope.expecting(fields, visitor))
+        self.inner
+            .struct_variant(fields, self.scope.expecting(fields, visitor))
+            .inspect_err(|_| note_failure_in(self.scope.parent))
     }
 }
 

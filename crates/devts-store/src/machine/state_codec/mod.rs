@@ -9,11 +9,14 @@ use super::format::{guard, is_missing_field};
 use crate::storage::blob::Blob;
 use devts::toolkit::{from_cbor_seed, read_cbor_seed, write_cbor};
 use devts_codec::encode::{
-    CborNotes, CodecError, DecodeError, MAX_STATE_DEPTH, STATE_STACK, with_state_limit,
+    CborNotes, CodecError, DecodeError, MAX_STATE_DEPTH, STATE_STACK, with_failure_path, with_state_limit,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::marker::PhantomData;
+
+/// The number of names that an error shows at each end of a long path.
+const SHOWN_NAMES: usize = 6;
 
 /// Passes the encoding of a state to `out` in pieces.
 pub(super) fn write<T: Serialize>(
@@ -52,9 +55,18 @@ pub(super) fn read<T: DeserializeOwned>(
     run(|| from_cbor_seed(&bytes, seed()).map_err(describe))
 }
 
-/// Runs the user's `Serialize` or `Deserialize` with the depth limit for states.
+/// Runs the user's `Serialize` or `Deserialize` with the depth limit for states. An error names the field.
 fn run<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
-    guard(|| stacker::grow(STATE_STACK, || with_state_limit(work)))
+    let (result, path) =
+        with_failure_path(|| guard(|| stacker::grow(STATE_STACK, || with_state_limit(work))));
+    result.map_err(|why| prefix_path(path, why))
+}
+
+fn prefix_path(mut path: Vec<&str>, why: String) -> String {
+    if path.len() > 2 * SHOWN_NAMES {
+        path.splice(SHOWN_NAMES..path.len() - SHOWN_NAMES, ["(..)"]);
+    }
+    if path.is_empty() { why } else { format!("in `{}`: {why}", path.join(".")) }
 }
 
 fn describe(error: DecodeError) -> String {

@@ -114,6 +114,23 @@ fn deepest_state_needs_no_large_stack_from_its_caller() {
     std::thread::Builder::new().stack_size(1 << 20).spawn(test).unwrap().join().unwrap();
 }
 
+#[test]
+fn error_names_the_fields_of_tuple_and_struct_variants() {
+    #[derive(Serialize, Deserialize)]
+    enum Tree {
+        Tuple(u8, Box<Tree>),
+        Struct { next: BTreeMap<String, Tree> },
+        Unwritable(Option<Option<u8>>),
+        Unreadable(#[serde(skip_deserializing)] u8, u8),
+    }
+    for (leaf, name) in [(Tree::Unwritable(Some(None)), "Unwritable"), (Tree::Unreadable(1, 2), "Unreadable")]
+    {
+        let tree = Tree::Tuple(1, Tree::Struct { next: BTreeMap::from([("key".into(), leaf)]) }.into());
+        let why = store(MachineType::of::<State<Tree>>(), &State(vec![tree])).unwrap_err();
+        assert!(why.starts_with(&format!("in `Tuple.Struct.next.{name}`: ")), "{why}");
+    }
+}
+
 /// Like `Uuid`, this is written as bytes or as text, and is read from both in either representation.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Id(String);
