@@ -11,7 +11,7 @@ use super::fields::FieldUsage;
 use super::head;
 use super::map_order;
 use super::occurrences::Occurrences;
-use super::round_trip::{Contents, RoundTrip};
+use super::round_trip::{CHANGES, Contents, RoundTrip};
 use super::timers::PendingTimers;
 use crate::storage::blob::{Blob, LARGE};
 use crate::storage::encoded::BaseState;
@@ -98,7 +98,7 @@ impl Profile {
                 return Ok(Profile { fields, decoded, has_large_custom_map, representation });
             }
         }
-        Err("it changes when it is serialized and deserialized".into())
+        Err(CHANGES.into())
     }
 
     /// Returns whether another state has this profile too: it stays the same when it is decoded without the

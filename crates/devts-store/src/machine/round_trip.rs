@@ -12,6 +12,9 @@ use bytes::{Buf, Bytes};
 use std::cell::OnceCell;
 use std::io;
 
+/// Why a state that fails the test cannot be stored.
+pub(super) const CHANGES: &str = "it changes when it is serialized and deserialized";
+
 /// An encoded state under test.
 pub(super) struct RoundTrip<'a> {
     machine_type: MachineType,

@@ -15,6 +15,7 @@ mod leases;
 mod machine;
 mod order;
 mod schedule;
+mod state_encoding;
 mod store;
 mod upgrades;
 

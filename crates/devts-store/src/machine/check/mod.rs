@@ -25,6 +25,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 ///   encoded and decoded, and the command must have the same effect on that copy. A cache that `apply`
 ///   rebuilds passes, and so does a field that only reads use. Above 64 KiB, only some commands get a copy,
 ///   so keep the state of a test small.
+/// - The state can be stored after each command. It cannot if it holds a time before 1970, for example, or a
+///   value that its own `Deserialize` refuses.
 /// - A node omits no events of a command without sending `Lagged` to its subscribers, and repeats none unless
 ///   it has lost its Raft log.
 /// - Each command is applied at most once, and never after an error that says it was not applied.

@@ -3,6 +3,9 @@
 //! It also applies each command to copies of itself that were encoded and decoded, as in a restart. Comparing
 //! them after the command, instead of before it, reveals only the fields that matter. A cache that `apply`
 //! rebuilds makes no difference.
+//!
+//! A copy is made as soon as a command is applied, so that a state which cannot be stored is attributed to
+//! that command.
 
 use crate::machine::Machine;
 use crate::machine::digest::Digest;
@@ -11,6 +14,7 @@ use crate::machine::events::collector::{Collector, describe};
 use crate::machine::format::{guard, visit_names};
 use crate::machine::map_order;
 use crate::machine::replay::Input;
+use crate::machine::round_trip::CHANGES;
 use crate::machine::state_codec;
 use crate::machine::state_writer::{Written, write_in_memory};
 use crate::machine::timers::PendingTimers;
@@ -69,16 +73,19 @@ impl Outcome {
 pub(super) struct Step {
     pub(super) hashes: Hashes,
     pub(super) has_events: bool,
-    /// Describes how the result would differ on a node that has restarted.
+    /// Describes how the result would differ on a node that has restarted, or why it cannot be stored.
     pub(super) violation: Option<String>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Reference<M> {
     instance: Instance<M>,
-    /// The state after the last command.
-    encoded: Option<Bytes>,
+    has_applied: bool,
+    /// A copy of the state after the last command.
+    new_copy: Option<Instance<M>>,
     lasting_copy: Option<Instance<M>>,
+    /// The first command since the last copy, if a large state has gone without one.
+    uncopied_since: Option<u64>,
 }
 
 impl<M: Machine> Reference<M> {
@@ -87,33 +94,43 @@ impl<M: Machine> Reference<M> {
     }
 
     pub(super) fn apply(&mut self, input: &Input<'_>) -> Result<Step, String> {
-        let copies = [self.lasting_copy.take().map(Ok), self.copy_for(input.index)];
+        if !std::mem::replace(&mut self.has_applied, true) {
+            // No store starts with an initial state that it cannot store.
+            self.new_copy = self.instance.state.encode().and_then(|encoded| self.instance.copy(encoded)).ok();
+        }
+        let copies = [self.lasting_copy.take(), self.new_copy.take()];
         let first_timer = self.instance.timers.iter().next().map(|(_, timer)| timer.command.clone());
         let Applied { outcome, has_events } = self.instance.apply(input)?;
-        self.encoded = outcome.encoded.as_ref().ok().map(|written| written.bytes.clone());
+        let command = || name_command::<M>(input.index, input.command().or(first_timer.as_deref()));
 
         let mut violation = None;
         for copy in copies.into_iter().flatten() {
-            match copy.and_then(|copy| copy.follow(input, &self.instance, &outcome)) {
+            match copy.follow(input, &self.instance, &outcome) {
                 Ok(copy) => self.offer_lasting_copy(copy, input.index),
-                Err(difference) => {
-                    let variant = input.command().or(first_timer.as_deref()).and_then(variant_of::<M>);
-                    violation = Some(explain(input.index, variant, &difference));
-                }
+                Err(difference) => violation = Some(explain_difference(&command(), &difference)),
             }
+        }
+        if let Err(why) = outcome.encoded.and_then(|written| self.renew_copy(written.bytes, input.index)) {
+            violation = Some(format!("the state cannot be stored after {}: {why}", command()));
         }
         Ok(Step { hashes: outcome.hashes, has_events, violation })
     }
 
-    /// Decodes the state, unless it is large and this command is left out.
-    fn copy_for(&self, index: u64) -> Option<Result<Instance<M>, String>> {
-        let encoded = self.encoded.clone().or_else(|| self.instance.state.encode().ok())?;
-        let one_in = encoded.len().div_ceil(SMALL_STATE_BYTES) as u64;
-        let timers = &self.instance.timers;
-        Choice::Copy.is_drawn(index, one_in).then(|| match state_codec::read(&encoded.into(), &|_| false) {
-            Ok(state) => Ok(Instance { state, timers: timers.clone() }),
-            Err(why) => Err(format!("the state before it cannot be decoded: {why}")),
-        })
+    /// Copies the state after this command, unless it is large and the command is left out.
+    fn renew_copy(&mut self, encoded: Bytes, index: u64) -> Result<(), String> {
+        if !Choice::Copy.is_drawn(index, encoded.len().div_ceil(SMALL_STATE_BYTES) as u64) {
+            self.uncopied_since.get_or_insert(index);
+            return Ok(());
+        }
+        let uncopied_since = self.uncopied_since.take();
+        let copy = self.instance.copy(encoded).map_err(|why| match uncopied_since {
+            Some(first) => {
+                format!("{why}. The state is large, so any command from {first} on may be the cause")
+            }
+            None => why,
+        })?;
+        self.new_copy = Some(copy);
+        Ok(())
     }
 
     /// Keeps the first copy that has followed a command, and now and then the newer one instead.
@@ -158,6 +175,17 @@ impl<M: Machine> Instance<M> {
         Ok(Applied { outcome, has_events: !events.is_empty() })
     }
 
+    /// Decodes a copy from the encoding of this instance. Fails if a compaction would refuse that encoding.
+    fn copy(&self, encoded: Bytes) -> Result<Self, String> {
+        let state: M = state_codec::read(&encoded.clone().into(), &|_| false)?;
+        let again = state.encode()?;
+        let content = |encoded| digest_of(encoded).map(|digest| digest.content);
+        if again != encoded && content(again) != content(encoded) {
+            return Err(CHANGES.into());
+        }
+        Ok(Instance { state, timers: self.timers.clone() })
+    }
+
     /// Applies a command that `original` has just applied. Fails with a description of any difference.
     fn follow(mut self, input: &Input<'_>, original: &Self, expected: &Outcome) -> Result<Self, String> {
         let outcome = guard(|| self.apply(input))?.outcome;
@@ -193,10 +221,16 @@ fn variant_of<M: Machine>(command: &[u8]) -> Option<String> {
     variant.into_inner()
 }
 
-fn explain(index: u64, variant: Option<String>, difference: &str) -> String {
-    let variant = variant.map(|variant| format!(" (`{variant}`)")).unwrap_or_default();
+fn name_command<M: Machine>(index: u64, command: Option<&[u8]>) -> String {
+    match command.and_then(variant_of::<M>) {
+        Some(variant) => format!("command {index} (`{variant}`)"),
+        None => format!("command {index}"),
+    }
+}
+
+fn explain_difference(command: &str, difference: &str) -> String {
     format!(
-        "command {index}{variant} differs on a state that was encoded and decoded, as in a restart: \
+        "{command} differs on a state that was encoded and decoded, as in a restart: \
          {difference}. `apply` must not depend on what is not serialized, such as a field with \
          `#[serde(skip)]`, the order of a `HashMap` or a `HashSet`, or a clock"
     )
