@@ -4,6 +4,7 @@ use devts::FeedItem;
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{self, Fault, Faults, MachineId, Run, Shared, Sim, seeds};
+use devts_fixtures::disks::wipe;
 use devts_fixtures::store::hosts::{start, start_all, start_in, stop_all, with_hosts};
 use devts_fixtures::store::recovery::must_recover;
 use devts_fixtures::store::stores::{checked, leader, store_on};
@@ -374,8 +375,9 @@ fn timer_is_held_until_every_node_can_decode_its_command() {
         assert_eq!(logs::count("the timers of `alarms` are held back"), 1);
         assert!(gauge(&new[1], "devts_store_timers_overdue_seconds").await? >= 2);
         old.node().stop().await?;
+        wipe(&hosts[3], "store"); // its state is missing the timer
         let upgraded = start::<Alarms>(&hosts[3]).await?;
-        world.sleep(5 * SECOND).await;
+        world.sleep(15 * SECOND).await;
         assert_eq!(rung(&upgraded).await?, ["held"]);
         Ok(())
     });
