@@ -596,7 +596,7 @@ TESTED = [
      "a caller takes a command for lost that is in the log and not committed yet, and sends it again",
      "-p devts-store --test quick state_machine_is_linearizable"),
     ("replay-one-short", f"{STORE}/machine/replay.rs",
-     "if index > until {", "if index >= until {",
+     "if index > *indexes.end() {", "if index >= *indexes.end() {",
      "a compaction is missing its last command",
      "-p devts-store --test quick state_machine_is_linearizable_across_compactions_and_disk_replacements"),
     ("order-ends-the-comparison", f"{STORE}/machine/round_trip.rs",
