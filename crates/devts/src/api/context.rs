@@ -268,9 +268,9 @@ impl<N> Context<N> {
 
     /// Declares that this node's state changes only in response to events. Call this in the `joined` hook.
     ///
-    /// By default, a node with [`Builder::data`](crate::Builder::data) persists its state one second after a
-    /// call, hook or closure may have changed it, because replaying the journal does not repeat those. With
-    /// this declaration, the state is written only at checkpoints.
+    /// By default, a node with [`Builder::data`](crate::Builder::data) persists its state after a call, hook
+    /// or closure may have changed it, because replaying the journal does not repeat those. With this
+    /// declaration, the state is written only when the journal has grown, and when the node stops.
     pub fn set_event_sourced(&self) {
         self.core().event_sourced.store(true, Relaxed);
     }

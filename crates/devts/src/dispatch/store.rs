@@ -25,8 +25,10 @@ use std::time::Duration;
 const STORE_AFTER: Duration = Duration::from_secs(1);
 /// The size limit of a small state, in bytes. A larger state is persisted only by checkpoints.
 const SMALL_STATE: usize = 1 << 20;
-/// How long to wait before encoding a large state again to see whether it has shrunk.
-const MEASURE_AFTER: Duration = Duration::from_secs(60);
+/// The same delay for a large state, and the minimum interval between the checkpoints that its changes cause.
+const LARGE_STORE_AFTER: Duration = Duration::from_secs(60);
+/// Limits those checkpoints further, in bytes per second.
+const LARGE_RATE: u64 = 256 << 10;
 /// Limits the overhead: persisting the state and checking it for changes may each take at most `1 / SHARE` of
 /// the elapsed time.
 const SHARE: u32 = 50;
@@ -71,9 +73,9 @@ impl Persistence {
     /// Compares a newly encoded state with the previous encoding, and records whether a call, closure or hook
     /// has changed it.
     fn compare(&mut self, state: &[u8]) {
-        let now = (state.len() <= SMALL_STATE).then(|| crc32c::crc32c(state));
-        let before = std::mem::replace(&mut self.compared, now);
-        if std::mem::take(&mut self.may_change) && (before != now || now.is_none()) {
+        let now = crc32c::crc32c(state);
+        let before = self.compared.replace(now);
+        if std::mem::take(&mut self.may_change) && before != Some(now) {
             self.unpersisted = self.unpersisted.max(if before.is_some() {
                 Unpersisted::Changes
             } else {
@@ -148,33 +150,43 @@ impl Dispatch {
 
     /// Schedules a check for changes that replay cannot reproduce.
     fn plan_store(&mut self) {
-        if !self.core.event_sourced.load(Relaxed) {
-            let after = if self.persistence.len > SMALL_STATE { MEASURE_AFTER } else { STORE_AFTER };
-            if !std::mem::replace(&mut self.persistence.planned, true) {
-                self.push_after(after.max(self.persistence.encoding_time * SHARE), Item::Store);
-            }
+        let after = if self.persistence.len > SMALL_STATE { LARGE_STORE_AFTER } else { STORE_AFTER };
+        self.plan_store_after(after.max(self.persistence.encoding_time * SHARE));
+    }
+
+    fn plan_store_after(&mut self, delay: Duration) {
+        if !self.core.event_sourced.load(Relaxed) && !std::mem::replace(&mut self.persistence.planned, true) {
+            self.push_after(delay, Item::Store);
         }
     }
 
-    /// Appends the state to the log if it has changed since it was last persisted. Large states are left to
-    /// checkpoints.
+    /// Persists the state if it has changed: a small one as a record of the log, and a large one as a
+    /// checkpoint.
     pub(super) fn store_changes(&mut self) {
         self.persistence.planned = false;
         let Some(log) = self.core.log.clone() else { return };
         if log.mode() == Mode::Full || log.needs_checkpoint() {
             return; // a checkpoint follows at the end of this item, or once the disk has space
         }
-        if self.hooks.encodes_in_background && !self.is_known_to_be_small(&log) {
+        if !self.persistence.may_change && self.persistence.unpersisted == Unpersisted::Nothing {
             return;
         }
-        let persistence = &self.persistence;
-        if !persistence.may_change
-            && (persistence.unpersisted == Unpersisted::Nothing || self.scheduler.now() < persistence.due())
-        {
+        // A state that may be large must not be encoded in a turn just to measure it.
+        if self.hooks.encodes_in_background && self.persistence.len == 0 {
+            let Some(len) = log.checkpoint_len() else { return self.plan_store() };
+            self.persistence.len = len;
+        }
+        if self.persistence.len > SMALL_STATE {
+            return self.store_large_changes();
+        }
+        if !self.persistence.may_change && self.scheduler.now() < self.persistence.due() {
             return;
         }
         let Some(state) = self.take_state(false) else { return };
-        if state.bytes.len() > SMALL_STATE || checksum(&state) == self.persistence.checksum {
+        if state.bytes.len() > SMALL_STATE {
+            return self.store_large_changes();
+        }
+        if checksum(&state) == self.persistence.checksum {
             return;
         }
         let due = self.persistence.due();
@@ -189,14 +201,25 @@ impl Dispatch {
         }
     }
 
-    /// Returns whether the state was small when it was last encoded, in a turn or in the background. A state
-    /// that may be large must not be encoded in a turn just to measure it.
-    fn is_known_to_be_small(&mut self, log: &Log) -> bool {
-        if self.persistence.len == 0 {
-            let Some(len) = log.checkpoint_len() else { return false };
-            self.persistence.len = len;
+    /// Takes a checkpoint of a large state that may have changed, after a pause in proportion to its size.
+    fn store_large_changes(&mut self) {
+        let now = self.scheduler.now();
+        let pause = Duration::from_secs(self.persistence.len as u64 / LARGE_RATE).max(LARGE_STORE_AFTER);
+        // A state that this process has only read from its disk counts as just written.
+        let due = *self.persistence.stored.get_or_insert(now) + pause;
+        if now < due {
+            return self.plan_store_after(due - now);
         }
-        self.persistence.len <= SMALL_STATE
+        // Without events since the last encoding, a comparison can prove that all calls were reads.
+        let may_be_unchanged =
+            self.persistence.compared.is_some() && self.persistence.unpersisted == Unpersisted::Nothing;
+        if may_be_unchanged && !self.hooks.encodes_in_background {
+            self.take_state(false);
+            if self.persistence.unpersisted == Unpersisted::Nothing {
+                return;
+            }
+        }
+        self.checkpoint();
     }
 
     /// Takes a checkpoint. If the previous checkpoint is still being written, the new one is deferred,

@@ -34,6 +34,7 @@ mod hostile;
 mod ipv6;
 mod journal;
 mod kept_ids;
+mod large_changes;
 mod large_states;
 mod long_absence;
 mod losses;
