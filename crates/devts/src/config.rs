@@ -61,7 +61,8 @@ pub struct Config {
     /// A node gets less if the [deadline of the stop](crate::Process::stop) is near, unless you raise this
     /// value.
     pub stop_timeout: Duration,
-    /// How long a node with [`OnMinority::Stop`] keeps running without a majority. Default 10 s, minimum 1 s.
+    /// How long a node that [stops in a minority](crate::Builder::on_minority) keeps running without a
+    /// majority. Default 10 s, minimum 1 s.
     ///
     /// The timer starts when the unreachable members are removed from the view, 2 to 4 s after their last
     /// frame.
@@ -211,9 +212,12 @@ pub enum OnPanic {
 }
 
 /// What a node does when it cannot reach a majority of the [expected](crate::Builder::expect) nodes.
+///
+/// [`Builder::on_minority`](crate::Builder::on_minority) describes what a node does without this option.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnMinority {
     /// The node keeps running. Both sides of a partition stay available, and merge when the partition heals.
+    /// Without a `merge` hook, their states can stay diverged.
     #[default]
     Continue,
     /// The node stops with [`StopError::Minority`](crate::errors::StopError::Minority) after
@@ -222,6 +226,15 @@ pub enum OnMinority {
     /// At most one side of a partition keeps running beyond that timeout. After an even split, both sides
     /// stop.
     Stop,
+}
+
+/// The behaviour in a minority that follows from [`OnMinority`], or from the node's hooks and settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MinorityRule {
+    Continue,
+    Stop,
+    /// Stop only if a majority has existed, and has been lost through failures.
+    StopIfLost,
 }
 
 /// An explicit opt-out from encryption and authentication, for

@@ -1,10 +1,6 @@
-//! Detects and logs that a node is still waiting to join, or has lost its peers. If configured, also stops a
-//! node that can reach only a minority of the cluster.
+//! Detects and logs that a node is still waiting to join, or has lost its peers.
 
 use super::Driver;
-use crate::api::handle::StopError;
-use crate::config::OnMinority;
-use crate::node_core::Cause;
 use crate::node_core::seed_fault::SeedFault;
 use crate::sync::lock;
 use devts_proto::Instant;
@@ -13,9 +9,6 @@ use std::time::Duration;
 
 /// The minimum interval between warnings that a node is alone.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
-
-/// The lower bound for `minority_timeout`. A founder has no majority until the other nodes have joined.
-const LEAST_MINORITY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The delay before a joiner first logs what it is waiting for, and the interval between such lines.
 const WAITS_SILENTLY: Duration = Duration::from_secs(1);
@@ -28,7 +21,6 @@ pub(super) struct Isolation {
     waits_until: Option<Instant>,
     alone_since: Option<Instant>,
     reported_at: Instant,
-    minority_since: Option<Instant>,
 }
 
 impl Driver {
@@ -83,34 +75,6 @@ impl Driver {
                 "alone in its cluster for {minutes} min, and still dialling its seed addresses: {others}"
             );
             self.core.log_problem(Level::Warn, "devts::membership", "alone", text);
-        }
-    }
-
-    /// Stops a node that has been without a majority of the expected nodes for too long.
-    fn stop_in_minority(&mut self, now: Instant) {
-        let core = &self.core;
-        if core.on_minority == OnMinority::Continue {
-            return;
-        }
-        let expected = core.config.engine.expect;
-        let majority = expected / 2 + 1;
-        // Counting stops at a majority, because this runs every second, and a view can have 2 000 members.
-        let members = self.engine.view().filter(|claim| claim.kind == core.kind).take(majority).count();
-        if members == majority {
-            self.isolation.minority_since = None;
-            return self.engine.admit_joiners(true);
-        }
-        let since = *self.isolation.minority_since.get_or_insert(now);
-        let timeout = core.config.minority_timeout.max(LEAST_MINORITY_TIMEOUT);
-        // A node in a minority admits joiners only during the first half of its timeout. Otherwise the
-        // minority could stay alive forever, with each node restarting and rejoining through another. By the
-        // time this node has stopped and restarted, any node that it admitted is in the second half of its
-        // own timeout, and refuses it.
-        self.engine.admit_joiners(now.since(since) < timeout / 2);
-        if now.since(since) >= timeout {
-            let error = StopError::Minority { members, expected };
-            core.log_line(Level::Warn, "devts::membership", &error);
-            core.stop(Cause::Minority { members, expected });
         }
     }
 }

@@ -21,6 +21,7 @@ pub(crate) mod listen;
 mod member_log;
 #[cfg(feature = "metrics")]
 mod metrics;
+mod minority;
 mod outputs;
 mod own_channels;
 mod record;
@@ -55,6 +56,7 @@ use links::Links;
 use links::port::Registration;
 use log::Level;
 use member_log::Remnants;
+use minority::Minority;
 use record::RecordUpkeep;
 use reunion::Reunion;
 use routing::Routing;
@@ -112,6 +114,7 @@ pub(crate) struct Driver {
     /// The engine's count of requests beyond the limit of a peer, at the last periodic check.
     requests_busy: u64,
     isolation: Isolation,
+    minority: Minority,
     record: RecordUpkeep,
     reunion: Reunion,
     remnants: Remnants,
@@ -201,6 +204,7 @@ impl Driver {
             watchdog: Watchdog::default(),
             requests_busy: 0,
             isolation: Isolation::default(),
+            minority: Minority::default(),
             record: RecordUpkeep::default(),
             reunion: Reunion::default(),
             remnants: Remnants::default(),

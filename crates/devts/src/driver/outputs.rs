@@ -60,6 +60,7 @@ impl Driver {
                         self.review_sibling(&change.member);
                     }
                     self.note_reunion(now, &change);
+                    self.count_departures(&change);
                     self.member_changed(now, &change);
                 }
                 Output::ClusterRecord => self.record.needs_review = true,

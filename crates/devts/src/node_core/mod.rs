@@ -27,7 +27,7 @@ pub(crate) mod tasks;
 pub(crate) mod turn;
 mod usage;
 
-use crate::config::{Config, OnMinority, OnPanic};
+use crate::config::{Config, MinorityRule, OnPanic};
 use crate::data::log::{Log, Mode};
 use crate::diagnostics::awaited::Awaited;
 use crate::diagnostics::logging::lines::Lines;
@@ -97,7 +97,7 @@ pub(crate) struct Core {
     pub(crate) origins: Origins,
     pub(crate) config: Config,
     pub(crate) on_panic: OnPanic,
-    pub(crate) on_minority: OnMinority,
+    pub(crate) minority_rule: MinorityRule,
     /// Whether the node has a `restore` or `merge` hook, and so a replicated state.
     pub(crate) accepts_snapshots: bool,
     pub(crate) runtime: Arc<dyn Runtime>,
@@ -190,7 +190,7 @@ pub(crate) struct Parts {
     pub(crate) origins: Origins,
     pub(crate) config: Config,
     pub(crate) on_panic: OnPanic,
-    pub(crate) on_minority: OnMinority,
+    pub(crate) minority_rule: MinorityRule,
     /// Whether the node has a `restore` or `merge` hook, and so a replicated state.
     pub(crate) accepts_snapshots: bool,
     pub(crate) runtime: Arc<dyn Runtime>,
@@ -222,7 +222,7 @@ impl Core {
             kind: parts.kind,
             origins: parts.origins,
             on_panic: parts.on_panic,
-            on_minority: parts.on_minority,
+            minority_rule: parts.minority_rule,
             accepts_snapshots: parts.accepts_snapshots,
             transport: parts.transport,
             lookups: Lookups::default(),

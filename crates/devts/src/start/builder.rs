@@ -331,10 +331,17 @@ impl<N: Node> Builder<N> {
         self
     }
 
-    /// Sets what the node does when it cannot reach a majority of the [expected](Builder::expect) nodes. By
-    /// default it keeps running.
+    /// Sets what the node does when it cannot reach a majority of the [expected](Builder::expect) nodes.
+    ///
+    /// By default, a node keeps running unless its state could diverge for good. That is a node with
+    /// [`data`](Builder::data) and without a `merge` hook, of which three or more are expected. It stops as
+    /// with [`OnMinority::Stop`], with these exceptions:
+    ///
+    /// - Members that have left gracefully are no longer expected.
+    /// - It keeps running if its kind has never had a majority, or if it may
+    ///   [start alone](Builder::start_alone).
     pub fn on_minority(mut self, what: OnMinority) -> Self {
-        self.options.on_minority = what;
+        self.options.on_minority = Some(what);
         self
     }
 

@@ -58,6 +58,7 @@ pub(super) fn launch(
     options.monitor.starting(life.node);
     let origins = options.origins();
     let may_start_alone = options.may_start_alone();
+    let minority_rule = options.minority_rule(&state_hooks);
     let is_id_stored = data.is_some() && options.id.is_none();
     let joining =
         JoinState::new(options.process_settings(), may_start_alone, is_id_stored, join, dialled_back);
@@ -85,7 +86,7 @@ pub(super) fn launch(
         origins,
         config,
         on_panic: options.on_panic,
-        on_minority: options.on_minority,
+        minority_rule,
         accepts_snapshots: state_hooks.restore || state_hooks.merge,
         runtime,
         transport,

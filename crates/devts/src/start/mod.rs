@@ -27,7 +27,6 @@ mod store_options;
 mod supervise;
 pub(crate) mod unjoined;
 
-use crate::config::OnMinority;
 use crate::dispatch::any_node::NewNode;
 use crate::driver::links::port::{Endpoint, Port};
 use crate::driver::listen::{ListenAddresses, listen};
@@ -49,7 +48,8 @@ pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Cor
     options::apply_overrides(&mut options).map_err(JoinError::Config)?;
     options::check(&options, &node.state_hooks)?;
     if options.kind == GUEST {
-        (options.config.engine.expect, options.on_minority) = (0, OnMinority::Continue); // a guest never founds a cluster
+        options.config.engine.expect = 0; // a guest never founds a cluster
+        options.on_minority = None;
     }
     options.seeds = options::seeds(&options)?;
     let bind = options.bind.as_deref().unwrap_or("127.0.0.1:0");

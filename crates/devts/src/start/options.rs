@@ -2,7 +2,7 @@
 
 use crate::api::setting::Setting;
 use crate::api::state_hooks::StateHooks;
-use crate::config::{Config, ConfigError, OnMinority, OnPanic};
+use crate::config::{Config, ConfigError, MinorityRule, OnMinority, OnPanic};
 use crate::data::Owner;
 use crate::diagnostics::monitor::{NoopObserver, Observer};
 use crate::driver::links::port::Port;
@@ -61,7 +61,7 @@ pub(crate) struct Options {
     pub(crate) skipped_wait: Option<Range<Duration>>,
     pub(crate) remove_after: Option<Duration>,
     pub(crate) timeout: Option<Duration>,
-    pub(crate) on_minority: OnMinority,
+    pub(crate) on_minority: Option<OnMinority>,
     pub(crate) id: Option<NodeId>,
     /// `None` for a free port on loopback.
     pub(crate) bind: Option<String>,
@@ -108,7 +108,7 @@ impl Options {
             has_logged_health_mode: false,
             remove_after: None,
             timeout: None,
-            on_minority: OnMinority::default(),
+            on_minority: None,
             id: None,
             bind: None,
             advertise: None,
@@ -144,6 +144,18 @@ impl Options {
 
     pub(super) fn may_start_alone(&self) -> bool {
         self.start_alone == Some(true)
+    }
+
+    pub(super) fn minority_rule(&self, hooks: &StateHooks) -> MinorityRule {
+        // Once both sides of a partition have outrun the event history, only `merge` can reconcile their
+        // states, and a state on disk outlasts every restart. Of two nodes, neither would be a majority.
+        let may_diverge = self.data.is_some() && !hooks.merge;
+        let has_majority_to_lose = self.config.engine.expect >= 3 && !self.may_start_alone();
+        match self.on_minority {
+            Some(OnMinority::Stop) => MinorityRule::Stop,
+            None if may_diverge && has_majority_to_lose => MinorityRule::StopIfLost,
+            Some(OnMinority::Continue) | None => MinorityRule::Continue,
+        }
     }
 
     pub(super) fn process_settings(&self) -> ProcessSettings {
@@ -201,11 +213,11 @@ pub(super) fn check(options: &Options, hooks: &StateHooks) -> Result<(), JoinErr
     if !(1..=255).contains(&options.kind.len()) {
         return Err(JoinError::Kind { kind: options.kind.clone() });
     }
-    if options.on_minority == OnMinority::Stop && options.config.engine.expect == 0 {
+    if options.on_minority == Some(OnMinority::Stop) && options.config.engine.expect == 0 {
         let must = "the number of nodes, for `OnMinority::Stop`";
         return Err(JoinError::config("expect", must));
     }
-    if options.on_minority == OnMinority::Stop && options.may_start_alone() {
+    if options.on_minority == Some(OnMinority::Stop) && options.may_start_alone() {
         let setting = Setting::StartAlone.name(options.has_variables);
         let must = format!("`Continue` for a node that may start alone ({setting})");
         return Err(JoinError::config("on_minority", must));

@@ -42,6 +42,7 @@ mod lost_states;
 mod macros;
 mod messages_to_self;
 mod metrics;
+mod minorities;
 mod missed_events;
 mod multiple_nodes;
 mod old_names;

@@ -80,9 +80,9 @@ pub enum StopError {
     TurnsDropped,
     /// The runtime shut down before the node had left the cluster. Other members consider the node failed.
     HostGone,
-    /// The node uses [`OnMinority::Stop`](crate::settings::OnMinority::Stop), and could not reach a majority
-    /// of the expected nodes for `Config::minority_timeout`. After a restart, it joins as soon as it reaches
-    /// a majority.
+    /// The node [stops in a minority](crate::Builder::on_minority), and could not reach a majority of the
+    /// expected nodes for `Config::minority_timeout`. After a restart, it joins as soon as it reaches a
+    /// majority.
     Minority {
         /// The number of members of the node's kind in its view, including itself.
         members: usize,
