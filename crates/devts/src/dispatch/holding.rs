@@ -63,12 +63,14 @@ pub(super) fn waits_for_state(item: &Item) -> bool {
         | Item::Store
         | Item::Backup
         | Item::CheckUnread
+        | Item::CheckLineages
         | Item::Job(_) => true,
         Item::Joined { .. }
         | Item::OwnTypes(_)
         | Item::StateSchema { .. }
         | Item::Rank { .. }
         | Item::Generation { .. }
+        | Item::Lineages { .. }
         | Item::UnreadRank { .. }
         | Item::SnapshotRequested { .. }
         | Item::SnapshotEncoded(_)

@@ -175,6 +175,8 @@ impl Dispatch {
             Item::UnreadRank { of, rank } => self.learn_unread_rank(of, rank),
             Item::CheckUnread => self.check_unread(),
             Item::Generation { of, generation } => self.learn_generation(of, generation),
+            Item::Lineages { of, lineages } => self.learn_lineages(of, lineages),
+            Item::CheckLineages => self.check_lineages(),
             Item::Backup => Box::pin(self.serve_backup_request()).await,
             Item::OwnTypes(entries) => self.learn_own_types(entries),
             Item::Events { origin, first, count, events, via } => {

@@ -24,6 +24,7 @@ impl Dispatch {
 
     async fn replay(&mut self, stored: Recovered) -> Result<(), Error> {
         self.learn_stored(stored.types);
+        let has_stored_state = stored.state.is_some();
         if let Some(state) = stored.state {
             let range = |run: &Run| Gap { origin: run.origin, first: run.first, last: run.last() };
             let replayed = stored.turns.iter().map(range).collect();
@@ -36,7 +37,7 @@ impl Dispatch {
             }
             self.replay_run(run).await?;
         }
-        self.event_set.replayed(stored.event_set);
+        self.event_set.replayed(stored.event_set, has_stored_state);
         if !self.unread.is_empty() {
             // The next replay would no longer know which events the process before this one has handled.
             self.core.log.iter().for_each(|log| log.request_checkpoint());

@@ -84,6 +84,12 @@ impl Persistence {
         }
     }
 
+    /// Notes that something other than a call, closure or hook changes the state.
+    pub(super) fn forget_encoding(&mut self) {
+        self.compared = None;
+        self.unpersisted = self.unpersisted.min(Unpersisted::Unknown);
+    }
+
     /// Returns the earliest time at which the state may be persisted.
     fn due(&self) -> Duration {
         match self.stored {
@@ -126,6 +132,13 @@ impl Dispatch {
         let is_small = (1..=SMALL_STATE).contains(&self.persistence.len);
         let is_stored = self.joined && self.core.log.is_some() && !self.core.event_sourced.load(Relaxed);
         if is_stored && is_small && self.scheduler.now() >= self.persistence.next {
+            self.take_state(false);
+        }
+    }
+
+    /// Finds out now whether the last calls, closures or hooks have changed the state, if that can be known.
+    pub(super) fn detect_changes(&mut self) {
+        if self.core.log.is_some() && self.persistence.may_change && self.persistence.compared.is_some() {
             self.take_state(false);
         }
     }
@@ -288,7 +301,7 @@ impl Dispatch {
         if self.ended.is_some() {
             return None;
         }
-        let event_set = self.applied_events(is_checkpoint);
+        let mut event_set = self.applied_events(is_checkpoint);
         let began = self.scheduler.now();
         let encoded = self.take_snapshot(Snapshot::encode);
         self.persistence.encoding_time = self.scheduler.now().saturating_sub(began);
@@ -296,6 +309,11 @@ impl Dispatch {
         let (state, schema) = encoded.inspect_err(|why| self.report_failure(why, is_checkpoint)).ok()?;
         self.persistence.len = state.len();
         self.persistence.compare(&state);
+        // Only a state that cannot be merged ever gives up its lineage.
+        if self.persistence.unpersisted == Unpersisted::Changes && !self.hooks.merge {
+            self.event_set.note_change_without_event();
+            event_set.note_change_without_event();
+        }
         Some(StoredState { event_set, types: TypeTables::new(), schema, bytes: state.into() })
     }
 

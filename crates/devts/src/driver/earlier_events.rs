@@ -1,15 +1,13 @@
 //! Decides which events are a gap, among those that precede a join or whose emitter has expired.
 //!
-//! The first node of a kind skips the events before its join, and its state counts as containing them. An
-//! earlier node of that kind would trust this when it returns. It would restore the state, lose the effects
-//! that it had, and report no gap for those that it has missed. The events are therefore a gap unless the
-//! members can rule out an earlier node.
+//! The first node of a kind skips the events before its join, and its state counts as containing them. A node
+//! that starts empty in place of an earlier one is missing their effects. The events that it needs are
+//! therefore a gap unless the members can rule out an earlier node.
 
 use super::Driver;
 use crate::members::kind::KindTag;
 use crate::members::origins::Route;
 use crate::node_core::Core;
-use crate::queues::mailbox::EarlierState;
 use devts_proto::Life;
 use devts_proto::claim::Vector;
 use devts_proto::emitter::Emitter;
@@ -46,33 +44,18 @@ impl Driver {
         snapshot.iter().filter(is_irrelevant).map(|(origin, _)| *origin).collect()
     }
 
-    /// Returns what the members know about a state of this node's kind from before its join.
-    pub(super) fn earlier_state(&self, baseline: &Vector, needed: &SortedSet<Life>) -> EarlierState {
-        // The kind of a node whose membership record is gone may have been this one. Its state may even have
-        // changed without an event, and only a gap keeps that on its disk.
-        let is_forgotten = |(origin, last): (&Life, &u64)| {
-            *last > 0 && self.engine.known_of(origin.node).is_none() && !self.core.origins.is_ignored(*origin)
-        };
-        if self.known_replicas().any(|known| known.claim.ready)
-            || (self.core.log.is_some() && baseline.iter().any(is_forgotten))
-        {
-            return EarlierState::Assumed;
-        }
+    /// Returns whether a node of this kind may have had a state before this node's join.
+    pub(super) fn may_have_predecessor(&self, baseline: &Vector, needed: &SortedSet<Life>) -> bool {
         // A node that has stepped aside is not ready. As long as it is a member, the joiner waits for it.
-        let has_departed = |known: &Known| known.state != State::Alive;
+        let may_have_state = |known: &Known| known.claim.ready || known.state != State::Alive;
         let is_replica = |origin: &Life| {
             self.core.origins.kind(*origin).is_some_and(|kind| kind.is_same_kind(self.core.origins.own()))
         };
-        let has_predecessor = !self.engine.was_away();
-        if has_predecessor
-            || self.known_replicas().any(has_departed)
+        let has_earlier_process = !self.engine.was_away();
+        has_earlier_process
+            || self.known_replicas().any(may_have_state)
             || needed.iter().any(is_replica)
             || self.may_have_forgotten_nodes(baseline)
-        {
-            EarlierState::Possible
-        } else {
-            EarlierState::None
-        }
     }
 
     /// Returns the other current and former members of this node's kind.

@@ -185,6 +185,7 @@ impl Driver {
             Announcement::GapRank(rank) => self.items.push_back(Item::Rank { of: by.node, rank }),
             Announcement::UnreadRank(rank) => self.items.push_back(Item::UnreadRank { of: by, rank }),
             Announcement::Generation(generation) => self.pass(Item::Generation { of: by, generation }),
+            Announcement::Lineages(lineages) => self.pass(Item::Lineages { of: by, lineages }),
             Announcement::EncodingSnapshot(None) => {}
             Announcement::EncodingSnapshot(Some(_)) => {
                 self.core.awaited.encoding(by.node, self.core.runtime.now())

@@ -52,9 +52,9 @@ impl Driver {
         }
         let baseline = self.engine.vector();
         let needed = self.needed_origins(&baseline);
-        let earlier_state = self.earlier_state(&baseline, &needed);
+        let may_have_predecessor = self.may_have_predecessor(&baseline, &needed);
         let was_away = self.engine.was_away();
-        JoinPoint { baseline, needed, target, earlier_state, was_away, is_needed_as_donor }
+        JoinPoint { baseline, needed, target, may_have_predecessor, was_away, is_needed_as_donor }
     }
 
     pub(super) fn start_exchange(&mut self, now: Instant) {

@@ -1,12 +1,11 @@
 //! [`Generation`]: which restores of backups a state has gone through.
 //!
 //! A restore changes a state without an event, so the events alone cannot tell the states before and after
-//! it apart. An event set therefore lists each restore as an origin without events, which has a reserved
-//! node id, and the number of the restore as its boot number. Snapshots and checkpoints carry it like any
-//! other origin.
+//! it apart. An event set therefore lists each restore as a [marker](super::is_marker), whose boot number
+//! is the number of the restore.
 
-use super::EventSet;
-use devts_proto::{Life, NodeId};
+use super::{EventSet, marker};
+use devts_proto::Life;
 use serde::{Deserialize, Serialize};
 
 const REPLACED: u64 = u64::from_be_bytes(*b"\xffreplace");
@@ -23,17 +22,13 @@ pub struct Generation {
 
 impl Generation {
     /// Returns whether `origin` stands for a restore, and not for a process.
-    pub(crate) fn is_marker(origin: Life) -> bool {
+    pub(super) fn is_marker(origin: Life) -> bool {
         matches!(origin.node.get(), REPLACED | MERGED)
     }
 
     pub(crate) fn markers(self) -> [Life; 2] {
         [marker(REPLACED, self.replaced), marker(MERGED, self.merged)]
     }
-}
-
-fn marker(node: u64, boot: u64) -> Life {
-    Life { node: NodeId::new(node).expect("the reserved ids are nonzero"), boot }
 }
 
 impl EventSet {
@@ -45,12 +40,6 @@ impl EventSet {
         let replaced = last(REPLACED);
         // A replica keeps the marker of a merge whose data a later restore has discarded.
         Generation { replaced, merged: Some(last(MERGED)).filter(|merged| *merged > replaced).unwrap_or(0) }
-    }
-
-    /// Returns the processes that the set knows of.
-    pub(crate) fn origins(&self) -> impl Iterator<Item = Life> {
-        let origins = self.listed.keys().copied().chain(self.forgotten.in_order().map(|(origin, _)| origin));
-        origins.filter(|origin| !Generation::is_marker(*origin))
     }
 
     /// Returns the generation to adopt after merging `donor`, if this state has data that the donor is

@@ -6,15 +6,28 @@
 
 mod gaps;
 mod generation;
+mod lineage;
 
 pub use gaps::Gap;
 pub(crate) use gaps::Gaps;
 pub use generation::Generation;
+pub(crate) use lineage::Lineage;
 
 use bytes::Bytes;
-use devts_proto::Life;
 use devts_proto::claim::Vector;
 use devts_proto::history::Forgotten;
+use devts_proto::{Life, NodeId};
+
+/// Returns whether `origin` is a *marker*, which stands for a [`Generation`] or a [`Lineage`] and not for a
+/// process. It has a reserved node id and no events. Snapshots and checkpoints carry it like any other
+/// origin.
+pub(crate) fn is_marker(origin: Life) -> bool {
+    Generation::is_marker(origin) || Lineage::is_marker(origin)
+}
+
+fn marker(node: u64, boot: u64) -> Life {
+    Life { node: NodeId::new(node).expect("the reserved ids are nonzero"), boot }
+}
 
 /// A set of events, represented as a version vector minus a set of gaps.
 ///
@@ -38,6 +51,12 @@ impl EventSet {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.listed.is_empty() && self.forgotten.is_empty()
+    }
+
+    /// Returns the processes that the set knows of.
+    pub(crate) fn origins(&self) -> impl Iterator<Item = Life> {
+        let origins = self.listed.keys().copied().chain(self.forgotten.in_order().map(|(origin, _)| origin));
+        origins.filter(|origin| !is_marker(*origin))
     }
 
     /// Returns the position of `origin`, or 0 if it is unknown.
@@ -66,8 +85,8 @@ impl EventSet {
     /// Moves a departed `origin` to the table of forgotten origins, with a position of at least `last`. That
     /// table is bounded, and the gaps of an origin are dropped when the origin is evicted from it.
     pub(crate) fn forget(&mut self, origin: Life, last: u64) {
-        if Generation::is_marker(origin) {
-            self.listed.insert(origin, 0); // data that 0.1.1 has rewritten lists it as departed
+        if is_marker(origin) {
+            self.listed.insert(origin, 0); // a release that does not know the marker lists it as departed
             return;
         }
         let last = last.max(self.last(origin));
@@ -148,7 +167,7 @@ impl EventSet {
         self.listed.keys().for_each(|origin| _ = self.forgotten.remove(*origin)); // no longer forgotten
         self.gaps = gaps;
         for (origin, last) in before {
-            if !self.listed.contains_key(&origin) {
+            if !self.listed.contains_key(&origin) && !Lineage::is_marker(origin) {
                 self.forget(origin, last);
             }
         }
@@ -157,7 +176,12 @@ impl EventSet {
     /// Adopts the event set of a restored snapshot, which must be a superset of this one.
     ///
     /// Our gaps beyond the snapshot's positions are kept, because the donor may not know about them.
-    pub(crate) fn replace(&mut self, mut snapshot: EventSet) {
+    pub(crate) fn replace(&mut self, snapshot: EventSet) {
+        self.listed.retain(|origin, _| !Lineage::is_marker(*origin));
+        self.adopt_events(snapshot);
+    }
+
+    fn adopt_events(&mut self, mut snapshot: EventSet) {
         let beyond =
             |gap: Gap| Gap::between(gap.origin, snapshot.last(gap.origin).max(gap.first - 1), gap.last);
         let unknown: Vec<Gap> = self.gaps.iter().filter_map(beyond).collect();
@@ -194,7 +218,8 @@ impl EventSet {
                 }
             }
         }
-        self.replace(EventSet { gaps, ..snapshot });
+        self.add_lineages(&[self.lineages(), snapshot.lineages()].concat());
+        self.adopt_events(EventSet { gaps, ..snapshot });
         new_gaps
     }
 }

@@ -5,7 +5,7 @@
 //!
 //! The key `info` is not an announcement. The engine sends no `Shape` frame for it.
 
-use crate::event_set::Generation;
+use crate::event_set::{Generation, Lineage};
 use crate::members::status::STATUS;
 use crate::unread::UnreadRank;
 use devts_proto::engine::Engine;
@@ -15,6 +15,7 @@ const STATE_SCHEMA: &str = "state";
 const GAP_RANK: &str = "state gaps";
 const UNREAD_RANK: &str = "state unread";
 const GENERATION: &str = "state generation";
+const LINEAGES: &str = "state lineages";
 const ENCODING_SNAPSHOT: &str = "encoding state";
 const SNAPSHOT_FAILURE: &str = "no state";
 const UNAVAILABLE: &str = "unavailable";
@@ -32,6 +33,8 @@ pub(crate) enum Announcement {
     GapRank(u64),
     /// The generation of the sender's state. It is announced only after the restore of a backup.
     Generation(Generation),
+    /// The lineages of the sender's state, oldest first.
+    Lineages(Vec<Lineage>),
     UnreadRank(UnreadRank),
     /// For how long the sender has been encoding a snapshot, or `None` once it has finished.
     EncodingSnapshot(Option<Duration>),
@@ -81,6 +84,10 @@ impl Announcement {
             Self::StateSchema(schema) => (STATE_SCHEMA, schema),
             Self::GapRank(rank) => (GAP_RANK, rank.to_string()),
             Self::Generation(Generation { replaced, merged }) => (GENERATION, format!("{replaced} {merged}")),
+            Self::Lineages(lineages) => {
+                let texts = lineages.iter().map(|Lineage { founded, tag }| format!("{founded}.{tag}"));
+                (LINEAGES, Vec::from_iter(texts).join(" "))
+            }
             Self::UnreadRank(UnreadRank { kept, partial, uncovered, late }) => {
                 (UNREAD_RANK, format!("{kept} {partial} {uncovered} {late}"))
             }
@@ -98,7 +105,7 @@ impl Announcement {
         (key.into(), text)
     }
 
-    /// Returns `None` for a malformed rank. Any text counts as progress or as unavailability, so that a
+    /// Returns `None` for malformed numbers. Any text counts as progress or as unavailability, so that a
     /// newer peer can add details to those.
     pub(crate) fn decode(key: String, text: String) -> Option<Announcement> {
         Some(match (key.as_str(), text.as_str()) {
@@ -119,6 +126,13 @@ impl Announcement {
                     replaced: replaced.parse().ok()?,
                     merged: merged.parse().ok()?,
                 })
+            }
+            (LINEAGES, list) => {
+                let decode = |text: &str| {
+                    let (founded, tag) = text.split_once('.')?;
+                    Some(Lineage { founded: founded.parse().ok()?, tag: tag.parse().ok()? })
+                };
+                Self::Lineages(list.split(' ').map(decode).collect::<Option<_>>()?)
             }
             (ENCODING_SNAPSHOT, "") => Self::EncodingSnapshot(None),
             (ENCODING_SNAPSHOT, millis) => {
@@ -142,6 +156,7 @@ impl Announcement {
 mod tests {
     use super::Announcement::{self, *};
     use super::Availability::{Available, Behind, Starting, Stopping, Unwell};
+    use super::Lineage;
     use std::time::Duration;
 
     fn decode(key: &str, text: &str) -> Option<Announcement> {
@@ -169,6 +184,14 @@ mod tests {
             assert_eq!(decode(key, text).as_ref(), Some(&announcement));
             assert_eq!(announcement.encode(), (key.into(), text.into()));
         }
+    }
+
+    #[test]
+    fn lineages_have_a_stable_text() {
+        let lineages = Lineages(vec![Lineage { founded: 0, tag: 0 }, Lineage { founded: 1800, tag: 7 }]);
+        assert_eq!(decode("state lineages", "0.0 1800.7").as_ref(), Some(&lineages));
+        assert_eq!(lineages.encode(), ("state lineages".into(), "0.0 1800.7".into()));
+        assert_eq!(decode("state lineages", ""), None);
     }
 
     #[test]

@@ -118,7 +118,7 @@ pub struct SavedState {
     pub schema: String,
     /// The number of events whose data the backup is missing, in whole or in part.
     pub missing_events: u64,
-    /// The version vector of the state.
+    /// The version vector of the state, with the markers of its lineages.
     pub(crate) positions: Vec<Position>,
     pub(crate) gaps: Gaps,
 }

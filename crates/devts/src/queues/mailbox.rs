@@ -2,7 +2,7 @@
 //!
 //! The mailbox has no limit of its own. Peers are limited by their credit, and local callers by the outbox.
 
-use crate::event_set::Generation;
+use crate::event_set::{Generation, Lineage};
 use crate::members::member::PeerEvent;
 use crate::message::rejected::Rejected;
 use crate::queues::command::Replied;
@@ -64,25 +64,14 @@ pub(crate) struct JoinPoint {
     /// The sponsor's positions in the origins that are not ignored, if this node fetches the events up to
     /// them. `baseline` then ends where those events start.
     pub(crate) target: Option<Vector>,
-    pub(crate) earlier_state: EarlierState,
+    /// Whether a node of the joiner's kind may have had a state. If the joiner has to start empty, the events
+    /// before the join that it needs are then a gap.
+    pub(crate) may_have_predecessor: bool,
     /// Whether this node was offline for so long that other processes may have emitted events, left, and been
     /// dropped from the cluster's version vectors in the meantime. `baseline` does not list such events.
     pub(crate) was_away: bool,
     /// Whether the sponsor is missing events that this node can supply only in a snapshot.
     pub(crate) is_needed_as_donor: bool,
-}
-
-/// Whether a node of the joiner's kind has had a state. That decides which events before the join are a gap,
-/// if the joiner cannot obtain a snapshot.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum EarlierState {
-    /// The joiner is the first node of its kind, or takes no snapshots. No event is a gap.
-    #[default]
-    None,
-    /// The members cannot rule it out. The events that the joiner needs are a gap.
-    Possible,
-    /// All events are a gap, which also protects the changes of that state that no event has made.
-    Assumed,
 }
 
 /// An item for dispatch.
@@ -101,6 +90,10 @@ pub(crate) enum Item {
     Rank { of: NodeId, rank: u64 },
     /// A peer has announced which backups its state was restored from.
     Generation { of: Life, generation: Generation },
+    /// A peer has announced the lineages of its state.
+    Lineages { of: Life, lineages: Vec<Lineage> },
+    /// The delay before fetching a state of another lineage is over.
+    CheckLineages,
     /// The next request of a backup or a restore is due.
     Backup,
     /// How much of its state a peer has left unread.

@@ -5,7 +5,7 @@ use crate::api::state_hooks::StateHooks;
 use crate::data::log::Log;
 use crate::data::record::Run;
 use crate::data::{DataError, Identity, Journal, Owner, RecordFile, Recovered, copy_mark, when_unused};
-use crate::event_set::Generation;
+use crate::event_set::is_marker;
 use crate::members::kind::KindTag;
 use crate::members::origins::Origins;
 use crate::message::definitions;
@@ -159,7 +159,7 @@ fn restore(engine: &mut Engine, stored: &mut Recovered) {
         }
     }
     let mut positions = stored.event_set.listed.clone();
-    positions.retain(|origin, _| !Generation::is_marker(*origin));
+    positions.retain(|origin, _| !is_marker(*origin));
     engine.restore(&positions);
     stored.event_set.forgotten.in_order().for_each(|(origin, last)| engine.restore_forgotten(origin, last));
     stored.ages.iter().for_each(|(origin, age)| engine.restore_age(*origin, *age));

@@ -53,6 +53,7 @@ mod process;
 mod queued_events;
 mod quorums;
 mod reactions;
+mod replacements;
 mod requests_by_kind;
 mod runtime_shutdown;
 mod schemas;

@@ -12,7 +12,7 @@
 
 mod ignored;
 
-use crate::event_set::{EventSet, Gap, Gaps, Generation};
+use crate::event_set::{EventSet, Gap, Gaps, Generation, Lineage};
 use crate::members::origins::Route;
 use crate::node_core::Core;
 use crate::queues::command::Command;
@@ -28,6 +28,9 @@ pub(super) struct AppliedEvents {
     set: EventSet,
     /// The origins that are not ignored, but whose last events were skipped and are missing from the journal.
     unrecorded: SortedSet<Life>,
+    /// Whether the lineages of `set` are valid. They are not until the node has restored a stored state or a
+    /// snapshot, or has founded a lineage.
+    has_lineage: bool,
 }
 
 impl Deref for AppliedEvents {
@@ -40,8 +43,26 @@ impl Deref for AppliedEvents {
 
 impl AppliedEvents {
     /// Adopts the set of the journal, which has just been replayed.
-    pub(super) fn replayed(&mut self, stored: EventSet) {
+    ///
+    /// A journal without a state is left by a crash during the first checkpoint. It holds only events, so the
+    /// node can still adopt the lineage of its peers.
+    pub(super) fn replayed(&mut self, stored: EventSet, has_stored_state: bool) {
         self.set = stored;
+        self.has_lineage = has_stored_state;
+    }
+
+    pub(super) fn has_lineage(&self) -> bool {
+        self.has_lineage
+    }
+
+    /// Gives a state that has started empty a lineage of its own. It needs a checkpoint.
+    pub(super) fn found_lineage(&mut self, me: Life) {
+        self.set.add_lineages(&[Lineage::founded_by(me)]);
+        self.has_lineage = true;
+    }
+
+    pub(super) fn note_change_without_event(&mut self) {
+        self.set.note_change_without_event();
     }
 
     /// Returns the position of `origin`. If it had been forgotten as departed, it is tracked again.
@@ -95,6 +116,7 @@ impl AppliedEvents {
     pub(super) fn restored(&mut self, core: &Core, me: Option<Life>, snapshot: EventSet, forgotten: &[Life]) {
         self.skip_contained(core, me, &snapshot);
         self.set.replace(snapshot);
+        self.has_lineage = true;
         self.note_restored(core, forgotten);
     }
 
@@ -109,6 +131,9 @@ impl AppliedEvents {
         me.iter().for_each(|me| snapshot.gaps.forget(*me)); // we always have our own events
         self.skip_contained(core, me, &snapshot);
         let generation = self.set.generation_after_merge(&snapshot);
+        if !std::mem::replace(&mut self.has_lineage, true) {
+            self.set.add_lineages(&snapshot.lineages());
+        }
         let gaps = self.set.merge(snapshot);
         generation.into_iter().for_each(|generation| self.set.raise_generation(generation));
         self.note_restored(core, forgotten);
@@ -132,7 +157,8 @@ impl AppliedEvents {
         forgotten.iter().for_each(|origin| self.set.forget(*origin, 0));
     }
 
-    /// Adds the events of a backup, because a replica that returns with an old disk resends them.
+    /// Adds the events of a backup, because a replica that returns with an old disk resends them. With the
+    /// backup's lineages, that replica can also take this state.
     pub(super) fn add_saved_events(&mut self, me: Option<Life>, mut saved: EventSet) {
         saved.listed.retain(|origin, _| Some(*origin) != me);
         let is_untracked = |origin: &Life| !self.set.listed.contains_key(origin);

@@ -9,7 +9,7 @@ mod transfers;
 use super::Dispatch;
 use super::encoding::encode_in_background;
 use crate::api::reply::Replier;
-use crate::event_set::{EventSet, Gap};
+use crate::event_set::{EventSet, Gap, Lineage};
 use crate::message::backup::{BackupRequest, BackupResponse, Position, Report, SavedState};
 use crate::message::event;
 use crate::queues::command::Command;
@@ -131,8 +131,9 @@ impl Dispatch {
             events.trim_trailing_gap(Gap { origin, first: 1, last: events.last(origin) });
         }
         let EventSet { listed, gaps, .. } = events;
-        let emitters = self.event_set.forgotten.in_order().chain(listed).filter(|(_, last)| *last > 0);
-        let positions = emitters.map(|(origin, last)| Position::new(origin, last)).collect();
+        let origins = self.event_set.forgotten.in_order().chain(listed);
+        let saved = origins.filter(|(origin, last)| *last > 0 || Lineage::is_marker(*origin));
+        let positions = saved.map(|(origin, last)| Position::new(origin, last)).collect();
         // Kept events and states are a part of the backup.
         let missing_events = self.event_set.gaps.count().saturating_add(self.unread.uncovered().count());
         let snapshot = match self.take_snapshot(Ok) {

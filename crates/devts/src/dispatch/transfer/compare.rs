@@ -72,7 +72,7 @@ impl Dispatch {
             Purpose::Gap(gap) => {
                 self.event_set.missing(gap.origin, gap.last).any(|missing| missing.last >= gap.first)
             }
-            Purpose::Repair | Purpose::Generation => false,
+            Purpose::Repair | Purpose::Generation | Purpose::Lineage => false,
             Purpose::Join => self.event_set.gaps.iter().any(|missing| missing.origin == donor),
         }
     }
@@ -85,6 +85,9 @@ impl Dispatch {
     /// 1. **Safe**: it contains every event that this node has applied or emitted, so nothing is lost.
     /// 2. **Useful**: it contains an event that this node cannot get through normal replication. Being ahead
     ///    is not enough, because the events in flight will arrive anyway and should run their handlers.
+    ///
+    /// A snapshot is also useful if this node wants one of its [lineages](super::lineages). Whether it may
+    /// replace this node's lineages has been checked before.
     ///
     /// In both conditions, an event that a state has left `unread` counts for less than a complete one.
     ///
@@ -109,7 +112,8 @@ impl Dispatch {
         }
         let is_safe = !snapshot.is_missing_any_of(&local);
         let is_useful = local.is_missing_any_of(&self.without_events_in_flight(snapshot, &local))
-            || self.may_be_repaired_by(unread);
+            || self.may_be_repaired_by(unread)
+            || self.wants_any_of(&snapshot.lineages());
         is_safe && is_useful
     }
 

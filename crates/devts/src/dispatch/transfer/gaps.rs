@@ -85,6 +85,7 @@ impl Dispatch {
     pub(in crate::dispatch) fn announce_rank(&mut self) {
         if self.joined && self.hooks.snapshot && self.hooks.restore {
             self.announce_generation();
+            self.announce_lineages();
             self.core.command(Command::Announce(Announcement::GapRank(self.event_set.gaps.rank())));
         }
     }
@@ -92,6 +93,7 @@ impl Dispatch {
     /// Starts a search if a member may be able to fill a reported gap. With a `merge` hook the search runs in
     /// the background, because a merged state need not be up to date.
     pub(in crate::dispatch) fn try_fill_gaps(&mut self) {
+        self.plan_lineage_check();
         if self.fetch_newer_generation() {
             return;
         }

@@ -15,6 +15,7 @@
 //! | [`gaps`] | starts a search for missing events, and reports those that no member has |
 //! | [`repair`] | starts a search for what this or an earlier binary could not read |
 //! | [`generations`] | starts a search after another replica has restored a backup |
+//! | [`lineages`] | reconciles states that have started empty at different times |
 //! | [`search`], [`progress`] | the pending requests of one search, and their timeouts |
 //! | [`candidates`], [`state_types`] | which members can be donors |
 //! | [`joiners`] | which of several joiners without a state waits for which |
@@ -28,6 +29,7 @@ mod donor;
 mod gaps;
 mod generations;
 mod joiners;
+mod lineages;
 mod progress;
 mod queued;
 mod received;
@@ -55,6 +57,7 @@ pub(super) struct StateTransfer {
     search: Option<Search>,
     candidates: Candidates,
     generations: generations::Generations,
+    lineages: lineages::Lineages,
     repairs: Repairs,
     join: JoinPoint,
     /// Whether the node has joined without a donor and is exchanging stored events with the other members.
@@ -88,6 +91,7 @@ impl StateTransfer {
             candidates: Candidates::new(core),
             repairs: Repairs::new(),
             generations: generations::Generations::default(),
+            lineages: lineages::Lineages::default(),
             join: JoinPoint::default(),
             is_exchanging: false,
             catch_up: None,

@@ -52,7 +52,9 @@ impl Dispatch {
         // This may lower the snapshot's version vector, so it has to precede the comparison.
         let endangered = self.spare_queued_events(&mut snapshot);
         let verdict = self.judge_generation(&snapshot, &unread, merging);
-        if verdict == Verdict::Decline {
+        // Only the restore of a backup may discard a lineage that no other state includes.
+        let replaces_ours = !merging && !self.is_discarded_by(snapshot.generation());
+        if verdict == Verdict::Decline || (replaces_ours && self.refuses_lineages(from, &snapshot)) {
             return self.advance().await;
         }
         let must_be_better = verdict == Verdict::CompareEvents && !merging && self.has_state();

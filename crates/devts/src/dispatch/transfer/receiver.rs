@@ -16,7 +16,7 @@ use crate::members::member::Member;
 use crate::members::views::View;
 use crate::node_core::join_error::JoinError;
 use crate::queues::command::Command;
-use crate::queues::mailbox::{EarlierState, Item, JoinPoint};
+use crate::queues::mailbox::{Item, JoinPoint};
 use crate::queues::outbox::Gate;
 use crate::sync::lock;
 use devts_proto::engine::StateRefusal;
@@ -44,11 +44,7 @@ impl Dispatch {
         let forgotten = self.event_set.forgotten.in_order();
         let forgotten = forgotten.filter(|(origin, last)| baseline.get(origin) < Some(last));
         self.core.monitor.joined(life, &baseline.clone().into_iter().chain(forgotten).collect());
-        if self.has_state() {
-            join.earlier_state = EarlierState::Assumed;
-        } else if !self.hooks.restore {
-            join.earlier_state = EarlierState::None;
-        }
+        join.may_have_predecessor &= self.hooks.restore; // any other node always starts empty
         self.transfer.join = join;
         if self.has_state() {
             self.note_age_of_state();
@@ -139,8 +135,10 @@ impl Dispatch {
         if self.must_wait_for_data() {
             return self.wait_for_data();
         }
-        let is_complete =
-            !self.is_blank() && self.is_complete() && self.unread.is_empty() && !self.transfer.join.was_away;
+        let is_complete = self.event_set.has_lineage()
+            && self.is_complete()
+            && self.unread.is_empty()
+            && !self.transfer.join.was_away;
         if donors.is_empty() || !self.hooks.restore || is_complete {
             return self.finish(Purpose::Join, false).await;
         }
@@ -163,9 +161,7 @@ impl Dispatch {
         search.requests.retain(|_, (requested, _)| donors.iter().any(|donor| donor.node == *requested));
         let ready = |donor: NodeId| view.member(donor).is_some_and(|member| member.ready);
         let any_ready = search.donors.iter().any(|donor| ready(donor.node));
-        if any_ready {
-            self.transfer.join.earlier_state = EarlierState::Assumed;
-        }
+        self.transfer.join.may_have_predecessor |= any_ready;
         let mut next = search.untried(ready);
         match search.pending_donor() {
             // Keep waiting for the pending request, unless its donor is still joining and a ready one is
@@ -192,10 +188,7 @@ impl Dispatch {
     fn note_departed_donors(&mut self, view: &View, search: &Search) {
         let has_departed =
             |donor: &Life| view.member(donor.node).is_none_or(|member| member.life() != *donor);
-        if search.donors.iter().any(has_departed) {
-            let earlier_state = &mut self.transfer.join.earlier_state;
-            *earlier_state = EarlierState::Possible.max(*earlier_state);
-        }
+        self.transfer.join.may_have_predecessor |= search.donors.iter().any(has_departed);
     }
 
     /// Retries later, merges the donors' states, or ends the search without a snapshot.
@@ -346,8 +339,11 @@ impl Dispatch {
         }
         self.transfer.search = None;
         self.core.awaited.end();
-        let is_first_start = !self.has_state();
+        let is_first_start = !self.event_set.has_lineage();
         let skipped = purpose == Purpose::Join && self.skip_events_before_join(restored);
+        if let Some(me) = self.life.filter(|_| is_first_start && self.hooks.restore) {
+            self.event_set.found_lineage(me);
+        }
         let merged = std::mem::take(&mut self.transfer.has_unstored_merge);
         if restored {
             self.read_kept().await; // only now, because another restore would undo its changes
@@ -387,7 +383,13 @@ impl Dispatch {
                 self.report_state_gaps(self.event_set.gaps.iter().collect()).await;
                 self.scheduler.release_all();
             }
-            Purpose::Generation | Purpose::Repair => self.scheduler.release_all(),
+            Purpose::Lineage if restored => {
+                let text = "took the state of a replica that has started earlier than this one";
+                self.core.log_line(Level::Info, "devts::node", text);
+                self.report_state_gaps(self.event_set.gaps.iter().collect()).await;
+                self.scheduler.release_all();
+            }
+            Purpose::Generation | Purpose::Lineage | Purpose::Repair => self.scheduler.release_all(),
         }
         self.announce_rank();
         self.try_fill_gaps();
@@ -397,6 +399,7 @@ impl Dispatch {
     /// as gaps if the cluster may have had a state, but no member supplied it. Returns whether any events
     /// were skipped.
     fn skip_events_before_join(&mut self, restored: bool) -> bool {
+        let has_state = self.has_state();
         let gaps: Vec<Gap> = self.missed_events().collect();
         for (origin, last) in std::mem::take(&mut self.transfer.join.baseline) {
             if self.core.origins.is_ignored(origin) {
@@ -406,13 +409,12 @@ impl Dispatch {
         for gap in &gaps {
             self.event_set.advance_to(&self.core, self.life, gap.origin, gap.last);
             let is_needed = self.transfer.join.needed.contains(&gap.origin);
-            let is_missed = match self.transfer.join.earlier_state {
+            let is_missed = match (restored, has_state) {
                 // A donor need not cover expired origins, and may not have noticed yet that it has missed
                 // them.
-                _ if restored => is_needed,
-                EarlierState::None => false,
-                EarlierState::Possible => is_needed,
-                EarlierState::Assumed => true,
+                (true, _) => is_needed,
+                (false, true) => true,
+                (false, false) => is_needed && self.transfer.join.may_have_predecessor,
             };
             if is_missed {
                 self.event_set.add_gap(&self.core, *gap);

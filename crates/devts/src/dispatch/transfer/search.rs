@@ -17,6 +17,8 @@ pub(super) enum Purpose {
     Repair,
     /// See [`super::generations`].
     Generation,
+    /// See [`super::lineages`].
+    Lineage,
 }
 
 /// One search for a snapshot, from its first request until the node has a state or gives up.
@@ -97,6 +99,9 @@ impl Dispatch {
             Purpose::Repair => search
                 .donors
                 .retain(|life| candidates.may_be_donor(view, *life) && !search.tried.contains(&life.node)),
+            Purpose::Lineage => search
+                .donors
+                .retain(|life| self.has_wanted_lineage(view, *life) && !search.tried.contains(&life.node)),
             _ if search.is_in_background() => {
                 search.donors = candidates.with_fewer_gaps(view, &self.event_set)
             }

@@ -36,6 +36,8 @@ impl Kind {
 /// Identifies an event by its position in the records.
 pub(super) type EventId = usize;
 pub(super) type Events = BTreeSet<EventId>;
+/// What the nodes that started empty have put into their states without an event: their boot numbers.
+pub(super) type Imports = BTreeSet<u64>;
 
 #[derive(Serialize, Deserialize, Event)]
 #[event("shop.ordered")]
@@ -53,10 +55,12 @@ struct Mailed(EventId);
 #[event("pager.paged")]
 struct Paged(EventId);
 
-/// What the hooks and handlers of one process have seen. For a node with a state, `effects` is that state.
+/// What the hooks and handlers of one process have seen. For a node with a state, `effects` and
+/// `imports` are that state.
 #[derive(Default)]
 pub(super) struct Seen {
     pub(super) effects: Events,
+    pub(super) imports: Imports,
     pub(super) gaps: Vec<Gap>,
     /// The events that a state has applied twice.
     pub(super) repeated: Events,
@@ -124,16 +128,23 @@ macro_rules! node_with_state {
                 self.0.apply(event);
             }
             #[snapshot]
-            fn snapshot(&self) -> Events {
-                self.0.seen.lock().unwrap().effects.clone()
+            fn snapshot(&self) -> (Events, Imports) {
+                let seen = self.0.seen.lock().unwrap();
+                (seen.effects.clone(), seen.imports.clone())
             }
             #[restore]
-            fn restore(&mut self, effects: Events) {
-                self.0.seen.lock().unwrap().effects = effects;
+            fn restore(&mut self, (effects, imports): (Events, Imports)) {
+                let mut seen = self.0.seen.lock().unwrap();
+                seen.effects = effects;
+                seen.imports = imports;
             }
             async fn joined(&mut self, cx: &mut Context<Self>) -> devts::Result {
                 if self.0.is_event_sourced {
                     cx.set_event_sourced();
+                }
+                let imports = &mut self.0.seen.lock().unwrap().imports;
+                if imports.is_empty() {
+                    imports.insert(life_of(cx).boot);
                 }
                 Ok(())
             }
@@ -147,9 +158,10 @@ macro_rules! node_with_state {
 
 node_with_state!(Ledger, "ledger", Booked, {
     #[merge]
-    fn merge(&mut self, effects: Events) {
+    fn merge(&mut self, (effects, imports): (Events, Imports)) {
         let mut seen = self.0.seen.lock().unwrap();
         seen.effects.extend(effects);
+        seen.imports.extend(imports);
         seen.merged_snapshots += 1;
     }
 });

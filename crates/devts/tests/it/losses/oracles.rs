@@ -1,7 +1,8 @@
 //! The rules for a node that is ready in a cluster at rest, and their exclusions.
 //!
-//! The plans never draw these accepted faults: a copy of a volume, a state that changes without an event, and
-//! a clock that jumps. No node has to account for an event of which no member has a trace.
+//! The plans never draw these accepted faults: a copy of a volume, a state that changes without an event
+//! after its first start, and a clock that jumps. No node has to account for an event of which no member has
+//! a trace.
 
 use super::nodes::{EventId, Kind};
 use super::plan::{DAY, SLACK};
@@ -27,13 +28,31 @@ pub(super) fn violations(records: &Records, node: &NodeRecord) -> Vec<String> {
     broken.map(|(rule, events)| format!("{name} {rule}{}", records.describe(events))).collect()
 }
 
+/// A node with `merge` must have its own imports and those of its ready replicas. One without `merge` may
+/// give up those on its disk only for an older one.
+pub(super) fn lost_import(node: &NodeRecord, ready: &[&NodeRecord]) -> Option<String> {
+    let replicas = ready.iter().filter(|replica| replica.kind == node.kind);
+    let lost = match node.kind {
+        Kind::Ledger => {
+            let mut owed = replicas.flat_map(|replica| &replica.settled_imports);
+            owed.find(|import| !node.imports.contains(import))
+        }
+        Kind::Mailer if node.has_data => {
+            node.settled_imports.first().filter(|oldest| !node.imports.iter().any(|import| import <= oldest))
+        }
+        _ => None,
+    };
+    lost.map(|boot| format!("{} is missing the import of the process with boot number {boot}", node.name))
+}
+
 /// Returns whether a node must account for an event of which it can know.
 fn is_owed(records: &Records, node: &NodeRecord, id: EventId) -> bool {
     let event = &records.events[id];
     if !node.kind.handles_events_of(records.node_of(event.origin).kind) {
         false
     } else if event.at > node.first_join().at {
-        !(node.kind.has_state() && precedes_a_fresh_start(records, node, event))
+        let takes_younger_states = node.kind == Kind::Ledger || (node.kind.has_state() && !node.has_data);
+        !(takes_younger_states && precedes_a_fresh_start(records, node, event))
     } else {
         node.kind.has_state() && is_in_an_earlier_state(records, node, id)
     }
@@ -103,13 +122,13 @@ fn avoidable_false_gaps(records: &Records, node: &NodeRecord) -> Vec<EventId> {
     node.gaps.iter().filter(is_avoidable).filter_map(first_event).collect()
 }
 
-/// A joiner that takes snapshots and gets none reports all events that an earlier state may contain. Any node
+/// At its first join, a node that takes snapshots reports only events that it handles. Later, any node
 /// reports all missing events of the emitters that have not expired. One without `merge` also reports those
 /// in the state of a running replica that it cannot take.
 fn is_accepted(records: &Records, node: &NodeRecord, report: &Report) -> bool {
     let takes_snapshots = node.kind.has_state() || node.has_data;
     if takes_snapshots && report.at == node.first_join().at {
-        return may_replace_a_state(records, node);
+        return false;
     }
     let is_restarting = records.processes_of(node).any(|run| run.started == report.at);
     let replicas = records.nodes_of(node.kind).filter(|replica| replica.name != node.name);
@@ -118,17 +137,6 @@ fn is_accepted(records: &Records, node: &NodeRecord, report: &Report) -> bool {
     (is_restarting && has_replica)
         || (has_replica && takes_snapshots && node.kind != Kind::Ledger)
         || !has_expired_unseen(records, node, &records.processes[&report.gap.origin])
-}
-
-/// Returns whether the members know, or must assume, that a new node is not the first of its kind. They
-/// assume it for a node with data, if they no longer remember the node of an emitter.
-fn may_replace_a_state(records: &Records, node: &NodeRecord) -> bool {
-    let joined = node.first_join().at;
-    let is_member = |id| records.processes.iter().any(|(life, run)| life.node == id && run.includes(joined));
-    let has_departed_emitter =
-        records.events.iter().any(|event| event.at < joined && !is_member(event.origin.node));
-    records.nodes_of(node.kind).any(|other| other.first_join().at < joined)
-        || (node.has_data && has_departed_emitter)
 }
 
 /// Returns whether an emitter has run and expired while no node of this kind was running.

@@ -1,6 +1,6 @@
 //! The history of a run: its events, processes and nodes, as observed from outside the cluster.
 
-use super::nodes::{EventId, Events, Kind};
+use super::nodes::{EventId, Events, Imports, Kind};
 use super::plan::{DAY, SLACK};
 use devts::handlers::Gap;
 use devts::membership::Life;
@@ -47,6 +47,8 @@ pub(super) struct NodeRecord {
     pub(super) effects: Events,
     /// The events whose effect the node has had for long enough to store it.
     pub(super) settled: Events,
+    pub(super) imports: Imports,
+    pub(super) settled_imports: Imports,
     pub(super) repeated: Events,
     pub(super) merged_snapshots: usize,
     pub(super) gaps: Vec<Report>,
@@ -77,6 +79,8 @@ impl NodeRecord {
             first_join: None,
             effects: Events::new(),
             settled: Events::new(),
+            imports: Imports::new(),
+            settled_imports: Imports::new(),
             repeated: Events::new(),
             merged_snapshots: 0,
             gaps: Vec::new(),

@@ -164,7 +164,9 @@ impl Simulation {
         let ready: Vec<usize> = ready.map(|slot| self.nodes[slot]).collect();
         let traces: Events = ready.iter().flat_map(|node| self.records.nodes[*node].traces.clone()).collect();
         ready.iter().for_each(|node| self.records.nodes[*node].traces.clone_from(&traces));
-        ready.iter().flat_map(|node| oracles::violations(&self.records, &self.records.nodes[*node])).collect()
+        let ready: Vec<&NodeRecord> = ready.iter().map(|node| &self.records.nodes[*node]).collect();
+        let violations = ready.iter().flat_map(|node| oracles::violations(&self.records, node));
+        violations.chain(ready.iter().filter_map(|node| oracles::lost_import(node, &ready))).collect()
     }
 
     async fn wait(&mut self, time: Duration) {
@@ -202,6 +204,7 @@ impl Simulation {
                     if !self.hosts[slot].is_hanging {
                         let node = &mut self.records.nodes[run.node];
                         node.settled.extend(&node.effects);
+                        node.settled_imports.extend(&node.imports);
                     }
                 }
             }
@@ -233,6 +236,7 @@ impl Simulation {
             node.effects.clear();
         }
         node.effects.extend(&seen.effects);
+        node.imports.clone_from(&seen.imports);
         node.repeated.extend(&seen.repeated);
         node.merged_snapshots += std::mem::take(&mut seen.merged_snapshots);
         let at = self.world.now();
