@@ -193,7 +193,7 @@ impl Dispatch {
             return self.store_large_changes();
         }
         if !self.persistence.may_change && self.scheduler.now() < self.persistence.due() {
-            return;
+            return self.defer_store();
         }
         let Some(state) = self.take_state(false) else { return };
         if state.bytes.len() > SMALL_STATE {
@@ -202,15 +202,19 @@ impl Dispatch {
         if checksum(&state) == self.persistence.checksum {
             return;
         }
-        let due = self.persistence.due();
         match self.persistence.unpersisted {
             Unpersisted::Nothing => {}
-            _ if self.scheduler.now() >= due => self.store(state, false),
-            _ if self.scheduler.now() >= self.persistence.deferred => {
-                self.persistence.deferred = due;
-                self.push_after(due - self.scheduler.now(), Item::Store);
-            }
-            _ => {}
+            _ if self.scheduler.now() >= self.persistence.due() => self.store(state, false),
+            _ => self.defer_store(),
+        }
+    }
+
+    /// Schedules the write that the rate limit does not permit yet, unless it is scheduled already.
+    fn defer_store(&mut self) {
+        let now = self.scheduler.now();
+        if now >= self.persistence.deferred {
+            self.persistence.deferred = self.persistence.due();
+            self.push_after(self.persistence.deferred.saturating_sub(now), Item::Store);
         }
     }
 

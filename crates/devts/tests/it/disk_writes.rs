@@ -146,3 +146,24 @@ fn direct_changes_between_events_are_persisted_promptly() {
         }
     });
 }
+
+/// The next event makes the node compare its state, before the rate limit permits another write.
+#[test]
+fn direct_change_in_a_turn_that_emits_is_persisted_without_further_calls() {
+    with_world(1, async |world| {
+        let [machine, porch] = ["house", "porch"].map(|name| world.machine(name));
+        let node = house(&machine).await;
+        let porch = devts::join("house:4000", Quiet).runtime(porch).bind(4000).must_join().await.unwrap();
+        world.sleep(5 * SECOND).await;
+        let rename = |house: &mut House, cx: &mut Context<House>| {
+            house.name = "renamed".into();
+            house.correct(Correct(1), cx)
+        };
+        node.with(rename).await.unwrap().unwrap();
+        porch.emit(Temperature(2)).await.unwrap();
+        world.sleep(60 * SECOND).await;
+        world.apply(&Fault::kill(machine.id())).unwrap();
+        let node = house(&machine.start()).await;
+        assert_eq!(node.with(|house, _| house.name.clone()).await.unwrap(), "renamed");
+    });
+}
