@@ -1,5 +1,6 @@
 //! Tests of backing up and restoring the states of users' nodes.
 
+use devts::settings::OnMinority;
 use devts::sim::{Fault, MachineId, Shared, SimCluster, World};
 use devts::{Config, Event, Node, NodeHandle, Result};
 use devts_fixtures::SECOND;
@@ -120,6 +121,8 @@ where
                 config.engine.max_message = 4096;
                 config.engine.forget_after = 100 * SECOND;
                 let words = process.join(Words::default()).config(config).name("a");
+                // Several tests need a replica that keeps its outdated state running in a minority.
+                let words = words.on_minority(OnMinority::Continue);
                 nodes[place.node()].set(Some(words.data(process.path("words")?).await?));
                 Ok(process.join(Bystander(gaps)))
             }
