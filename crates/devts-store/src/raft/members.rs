@@ -5,6 +5,7 @@ use super::placement::Placement;
 use crate::storage::backup::MAX_DISK_ID;
 use crate::storage::record::{Configuration, DiskId};
 use crate::support::logging::log_line;
+use devts::__private::founding;
 use devts::membership::Life;
 use devts::remote::{Name, Names};
 use devts::{Cluster, Member, NodeId};
@@ -237,6 +238,9 @@ impl Members {
         let now = node.now();
         if now >= *self.no_quorum_since.get_or_insert(now) + REPORT_INTERVAL {
             self.no_quorum_since = Some(now);
+            if !founding::claim_log_line(node, &missing) {
+                return;
+            }
             let has_warned = std::mem::replace(&mut self.has_warned, true);
             log_line(node, if has_warned { Level::Info } else { Level::Warn }, LOG_TARGET, missing);
         }

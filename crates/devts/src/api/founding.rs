@@ -53,6 +53,11 @@ pub fn ensure_cluster(node: &Cluster, missing: Vec<String>) -> bool {
     !must_create
 }
 
+/// Returns whether this node should log why it waits, which another node of its process may have done.
+pub fn claim_log_line(node: &Cluster, reason: &str) -> bool {
+    node.core.claim_log_line(reason)
+}
+
 /// Describes why this node must not found its kind, and what to do.
 pub fn obstacle(node: &Cluster) -> Option<String> {
     node.core.why_not_founding()

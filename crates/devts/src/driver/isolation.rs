@@ -19,6 +19,8 @@ const WAITS_BETWEEN: Duration = Duration::from_secs(5);
 pub(super) struct Isolation {
     /// The time at which a joining node next logs what it is waiting for.
     waits_until: Option<Instant>,
+    /// Whether such a line has warned of a seed address that leads to another cluster.
+    has_warned_of_other_cluster: bool,
     alone_since: Option<Instant>,
     reported_at: Instant,
 }
@@ -44,8 +46,12 @@ impl Driver {
         self.isolation.waits_until = Some(now + WAITS_BETWEEN);
         let seeds = self.core.seeds_with_faults(self.links.seed_names(), |_| true);
         let whom = awaited(self.core.config.engine.expect, lock(&self.core.joining.joiners).len() + 1);
+        // This wait does not resolve itself, for example if an old disk meets a cluster that was restored.
+        let is_other_cluster = |seed| matches!(self.core.seed_fault(seed), Some(SeedFault::OtherCluster(_)));
+        let warns = self.links.seed_names().any(is_other_cluster)
+            && !std::mem::replace(&mut self.isolation.has_warned_of_other_cluster, true);
         self.core.log_line(
-            Level::Info,
+            if warns { Level::Warn } else { Level::Info },
             "devts::membership",
             format_args!("waiting for {whom}; seed addresses: {}", seeds.join(", ")),
         );

@@ -4,6 +4,7 @@
 use super::Driver;
 use crate::message::record::{Holding, RecordRequest, RecordResponse};
 use crate::node_core::Core;
+use crate::node_core::founding::REPORT_INTERVAL;
 use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
 use crate::sync::on_disk;
@@ -20,8 +21,6 @@ const LOG_TARGET: &str = "devts::cluster";
 const DONOR_TIME: Duration = Duration::from_secs(1);
 /// How long donors may refuse before that is logged. At a first start, they do so until one of them is ready.
 const REFUSAL_TIME: Duration = Duration::from_secs(10);
-/// How often a node that waits for its data repeats the reason.
-const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(super) struct RecordUpkeep {
@@ -183,7 +182,7 @@ impl Driver {
         };
         let Some(reason) = core.why_waiting().filter(|_| now >= due_at) else { return };
         let is_known = |(known, at): &(String, Instant)| *known == reason && now < *at + REPORT_INTERVAL;
-        if !wait.reported.as_ref().is_some_and(is_known) {
+        if !wait.reported.as_ref().is_some_and(is_known) && core.claim_log_line(&reason) {
             core.log_line(Level::Warn, LOG_TARGET, format_args!("`{}` is waiting: {reason}", core.kind));
             wait.reported = Some((reason, now));
         }

@@ -13,6 +13,10 @@ use crate::text::shell::quote;
 use devts_proto::cluster_record::{ClusterRecord, IdState, KindState, MAX_KINDS};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// How often a node that waits for its data repeats the reason.
+pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The settings of a node that concern founding.
 #[derive(Clone, Debug, Default)]
@@ -30,6 +34,8 @@ pub(crate) struct FoundingSettings {
     pub(crate) is_first_node: bool,
     /// The options with which the `devts` command gets access to the cluster, each after a space.
     pub(crate) access: String,
+    /// When any node of the process last logged that the cluster has not been created.
+    pub(crate) init_hint_at: Arc<Mutex<Option<Duration>>>,
 }
 
 /// Why a node must not found its kind.
@@ -177,6 +183,33 @@ impl Core {
                 "cannot add `{kind}`, because the cluster has had {MAX_KINDS} kinds with data, which is the limit"
             ),
         })
+    }
+
+    /// Returns whether this node should log `reason` now. All nodes of a process give the same reason until
+    /// the cluster is created, so one of them logs it for all.
+    pub(crate) fn claim_log_line(&self, reason: &str) -> bool {
+        let is_init_hint = self.obstacle() == Some(Obstacle::NotCreated)
+            && self.why_not_founding().as_deref() == Some(reason);
+        if !is_init_hint {
+            return true;
+        }
+        let now = self.runtime.now();
+        let mut logged_at = lock(&self.founding.settings.init_hint_at);
+        let is_due = logged_at.is_none_or(|at| now >= at + REPORT_INTERVAL);
+        if is_due {
+            *logged_at = Some(now);
+        }
+        is_due
+    }
+
+    /// Returns whether this node could serve if it started alone. One that is missing its data would wait.
+    pub(crate) fn could_serve_alone(&self) -> bool {
+        match self.founding.holding() {
+            Holding::Data | Holding::Nothing => true,
+            Holding::Blank => false,
+            // A store opens its directory only after it has joined.
+            Holding::Unknown => self.founding.file.latest().exists(),
+        }
     }
 
     /// Returns the `devts init` command for this instance. Each of the `arguments` follows a space.

@@ -23,6 +23,8 @@ pub(crate) enum SeedFault {
     Itself,
     /// The connection was accepted and then closed. Contains the reason.
     Ended(String),
+    /// The node there belongs to another cluster. Contains the explanation.
+    OtherCluster(String),
 }
 
 impl fmt::Display for SeedFault {
@@ -32,7 +34,7 @@ impl fmt::Display for SeedFault {
             SeedFault::Refused => f.write_str("connection refused"),
             SeedFault::NoConnection => f.write_str("no connection"),
             SeedFault::Itself => f.write_str("this node itself"),
-            SeedFault::Ended(why) => f.write_str(why),
+            SeedFault::Ended(why) | SeedFault::OtherCluster(why) => f.write_str(why),
         }
     }
 }

@@ -11,7 +11,7 @@ mod memory;
 mod nodes;
 mod readiness;
 mod running;
-mod settings;
+pub(crate) mod settings;
 mod spelling;
 mod supervisor;
 mod systemd;

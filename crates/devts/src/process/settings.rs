@@ -22,7 +22,8 @@ use std::time::Duration;
 
 /// The variables that may hold the name of this machine.
 const HOST_NAMES: &[&str] = if cfg!(windows) { &["HOSTNAME", "COMPUTERNAME"] } else { &["HOSTNAME"] };
-const DEFAULT_PORT: u16 = 2233;
+/// The port of an address that has none.
+pub const DEFAULT_PORT: u16 = 2233;
 
 /// Long enough for a load balancer to notice that an instance is no longer ready.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -248,7 +249,7 @@ impl Settings {
                 JoinError::Config(ConfigError { field: EXPECT.into(), ..error })
             }
             // The public fields of this error cannot record how the process was configured.
-            error @ JoinError::NoMajority { .. } => {
+            error @ JoinError::NoMajority { could_serve_alone: true, .. } => {
                 let purpose = "to serve from this instance while the others are down";
                 log::warn!(target: "devts", "found no majority: {purpose}, set {START_ALONE}=true");
                 error

@@ -96,7 +96,8 @@ fn timeout_error(core: &Core, seeds: Option<Vec<String>>) -> JoinError {
     match seeds.filter(|_| core.views.view().is_empty()) {
         Some(seeds) if expected > 0 => {
             let seeds = core.seeds_with_faults(seeds.iter().map(String::as_str), |_| true);
-            JoinError::NoMajority { expected, met: lock(&core.joining.joiners).clone(), seeds, after }
+            let met = lock(&core.joining.joiners).clone();
+            JoinError::NoMajority { expected, met, seeds, after, could_serve_alone: core.could_serve_alone() }
         }
         Some(seeds) => {
             let seeds = core.seeds_with_faults(seeds.iter().map(String::as_str), |why| {

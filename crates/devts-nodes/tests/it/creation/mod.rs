@@ -2,9 +2,11 @@
 
 mod backups;
 mod guest;
+mod hints;
 mod init;
 mod instance;
 mod kinds;
+mod nested;
 mod random;
 mod replica;
 mod restores;

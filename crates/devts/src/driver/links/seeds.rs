@@ -61,7 +61,7 @@ pub(super) fn close_fault(reason: &CloseReason) -> Option<SeedFault> {
         CloseReason::Refused(Refusal::Leaving) => "a node that is joining or leaving".into(),
         CloseReason::Refused(refusal) => refusal.to_string(),
         CloseReason::Unwelcome(refusal, text) => format!("{refusal}: {text}"),
-        CloseReason::OtherCluster(why) => why.clone(),
+        CloseReason::OtherCluster(why) => return Some(SeedFault::OtherCluster(one_line(why))),
         CloseReason::HandshakeTimeout => "connected, but got no answer".into(),
         CloseReason::Misbehaved(how) => format!("not a devts node: {how}"),
         _ => return None,

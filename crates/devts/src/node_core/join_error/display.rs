@@ -48,8 +48,8 @@ impl fmt::Display for JoinError {
                  new cluster",
                 seeds.join(", ")
             ),
-            JoinError::NoMajority { expected, met, seeds, after } => {
-                write_no_majority(f, *expected, met, seeds, *after)
+            JoinError::NoMajority { expected, met, seeds, after, could_serve_alone } => {
+                write_no_majority(f, *expected, met, seeds, *after, *could_serve_alone)
             }
             JoinError::Snapshot { arriving, after } => write!(
                 f,
@@ -110,6 +110,7 @@ fn write_no_majority(
     met: &[SocketAddr],
     seeds: &[String],
     after: Duration,
+    could_serve_alone: bool,
 ) -> fmt::Result {
     let needed = expected / 2 + 1;
     write!(
@@ -134,6 +135,9 @@ fn write_no_majority(
     )?;
     if seeds.iter().any(|seed| seed.contains(UNRESOLVED)) {
         write!(f, ". {ONLY_READY_INSTANCES}")?;
+    }
+    if !could_serve_alone {
+        return Ok(());
     }
     f.write_str(
         ". To serve from this node while the others are down, start it with the setting `start_alone`",

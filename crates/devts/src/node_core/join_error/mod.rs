@@ -118,6 +118,9 @@ pub enum JoinError {
         seeds: Vec<String>,
         /// The join timeout.
         after: Duration,
+        /// Whether [`start_alone`](crate::Builder::start_alone) would let the node serve. It would not if the
+        /// node's data directory is empty, as at a first start.
+        could_serve_alone: bool,
     },
     /// A snapshot transfer stalled, and no other member provided a snapshot.
     Snapshot {
