@@ -9,6 +9,7 @@ use devts::__private::ErasedFuture;
 use devts::__private::founding::{self, Holding, KindState, Surveyed};
 use devts::NodeId;
 use devts::errors::RequestError;
+use devts::membership::Life;
 use devts_store::Store;
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
@@ -215,32 +216,40 @@ impl Backups {
         let deadline = self.cluster.now().saturating_add(self.timeout);
         let mut changed = BTreeSet::new();
         loop {
-            let change = async |node: &Surveyed| {
-                let is_applied = founding::change(&self.cluster, node.member.id, false, kinds).await;
-                is_applied.is_ok_and(|is_applied| is_applied).then_some((node.member.id, node.member.boot))
-            };
-            nodes.retain(|node| !changed.contains(&(node.member.id, node.member.boot)));
-            changed.extend(join_all(nodes.iter().map(change)).await.into_iter().flatten());
+            nodes.retain(|node| !changed.contains(&node.member.life()));
+            changed.extend(self.send_change(&nodes, kinds).await);
             self.cluster.sleep(POLL).await;
             (nodes, _) = founding::survey(&self.cluster, |_| true).await;
-            let is_saved =
-                |node: &&Surveyed| node.is_saved && changed.contains(&(node.member.id, node.member.boot));
+            let is_saved = |node: &&Surveyed| node.is_saved && changed.contains(&node.member.life());
             let (saved, unsaved): (Vec<_>, Vec<_>) = nodes.iter().partition(is_saved);
-            let is_late = self.cluster.now() >= deadline;
-            if saved.is_empty() && is_late {
-                let why =
-                    "no instance has saved the change of the cluster record: check them, and retry".into();
-                return Err(BackupError::Refused { why });
-            }
-            if !saved.is_empty() && (unsaved.is_empty() || is_late) {
-                if let Some(node) = unsaved.first() {
-                    let address = node.member.address;
-                    self.warn(&format!(
-                        "the instance at {address} has not saved the change yet: check its disk"
-                    ));
-                }
+            if !saved.is_empty() && unsaved.is_empty() {
                 return Ok(());
             }
+            if self.cluster.now() >= deadline {
+                return self.report_unsaved(&saved, &unsaved);
+            }
         }
+    }
+
+    /// Returns the processes that have applied the change.
+    async fn send_change(&self, nodes: &[Surveyed], kinds: &[(String, KindState)]) -> Vec<Life> {
+        let change = async |node: &Surveyed| {
+            let is_applied = founding::change(&self.cluster, node.member.id, false, kinds).await;
+            is_applied.is_ok_and(|is_applied| is_applied).then(|| node.member.life())
+        };
+        join_all(nodes.iter().map(change)).await.into_iter().flatten().collect()
+    }
+
+    /// One saved copy is enough for a change to last, so the other nodes cause only a warning.
+    fn report_unsaved(&self, saved: &[&Surveyed], unsaved: &[&Surveyed]) -> Result<(), BackupError> {
+        if saved.is_empty() {
+            let why = "no instance has saved the change of the cluster record: check them, and retry".into();
+            return Err(BackupError::Refused { why });
+        }
+        if let Some(node) = unsaved.first() {
+            let address = node.member.address;
+            self.warn(&format!("the instance at {address} has not saved the change yet: check its disk"));
+        }
+        Ok(())
     }
 }
