@@ -386,6 +386,7 @@ pub mod __private {
     pub use crate::api::returned::{Fallible, Other, Returned};
     pub use crate::api::setting::Setting;
     pub use crate::diagnostics::stats::histogram::Histogram;
+    pub use crate::process::settings::DEFAULT_PORT;
     pub use crate::queues::overload::{Overload, Waiting};
     pub use crate::start::single::wait_for_unlisted_peers;
     pub use crate::sync::erased::ErasedFuture;
@@ -405,7 +406,9 @@ pub mod __private {
     }
 
     pub mod health {
-        pub use crate::api::readiness::{announced_state, has_stepped_aside, only_reports, until_unready};
+        pub use crate::api::readiness::{
+            announced_state, has_stepped_aside, only_reports, until_unready, why_unfit,
+        };
         pub use crate::api::reply::reply_has_applied;
         pub use crate::health::{
             FAILS_AFTER, HANGS_AFTER, HARMLESS_LAG, Health, MAX_LAG, Pauses, STALLS_AFTER, State, Stopwatch,

@@ -4,6 +4,7 @@ use super::client::Backups;
 use super::error::BackupError;
 use super::survey::{SurveyedNode, newest};
 use devts::NodeId;
+use devts_store::internal::avoid_sick_replica;
 
 impl Backups {
     /// A backup can hold only one store of a kind. The data of a second one fails it, unless it may be stale.
@@ -12,7 +13,11 @@ impl Backups {
             let nodes = self.survey(kind).await?;
             (self.newest_replica(kind, &nodes)?, nodes)
         } else {
-            let node = self.ready_replica(kind).await?;
+            let preferred = self.ready_replica(kind).await?;
+            let others =
+                self.members(kind).into_iter().filter(|member| member.ready && member.id != preferred);
+            let others = others.map(|member| member.id).collect();
+            let node = avoid_sick_replica(&self.cluster, preferred, others).await;
             (node, self.survey_responsive(kind, node).await)
         };
         match describe_other_store(kind, node, &nodes) {

@@ -7,7 +7,7 @@ use super::map::Write;
 use super::map::deadlines::RemainingTtl;
 use super::name::map_name;
 use super::node::{Kv, KvInfo};
-use super::remote::{Page, PutRequest, PutWithTtlRequest, ReadRequest, WatchRequest};
+use super::remote::{Page, PutRequest, PutWithTtlRequest, ReadRequest, WatchRequest, detect_isolation};
 use super::snapshot::NodeSnapshot;
 use super::transfer::Mode;
 use super::ttl::estimates::RemainingTtlsRequest;
@@ -17,7 +17,7 @@ use crate::limits::WriteError;
 use devts::__private::health::reply_has_applied;
 use devts::handlers::Deferred;
 use devts::toolkit::log_line;
-use devts::{Context, Node};
+use devts::{Cluster, Context, Node};
 use devts_store::internal::remote::forward_changes;
 use log::Level;
 use std::time::Duration;
@@ -100,7 +100,9 @@ impl Node for Kv {
     ) -> devts::Result {
         let changes = self.watch(prefix);
         let channel = cx.accept()?;
-        cx.spawn(forward_changes(changes, channel, |change| change));
+        cx.spawn(forward_changes(Cluster::clone(cx), detect_isolation(cx), changes, channel, |change| {
+            change
+        }));
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use devts::__private::ErasedFuture;
 use devts::errors::{ChannelError, RequestError};
 use devts::toolkit::warn_throttled;
 use devts::{Cluster, Event, NodeId};
-use devts_store::internal::remote::{PAGE_BYTES, RETRY_DELAY, RemoteChanges, receive_changes};
+use devts_store::internal::remote::{PAGE_BYTES, RemoteChanges, receive_changes};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -54,6 +54,21 @@ pub(crate) struct PutWithTtlRequest {
 #[event("kv.follow", codec = "cbor")]
 pub(crate) struct WatchRequest {
     pub(crate) prefix: String,
+}
+
+/// Returns the check that ends a remote watch if its node loses half of the replicas, which may continue
+/// without it.
+///
+/// The check counts only the replicas that the node has reached during this watch. The map needs no quorum,
+/// so a client that finds no better replica must be able to keep a new watch on the same node.
+pub(super) fn detect_isolation(node: &Cluster) -> impl FnMut(&Cluster) -> Option<&'static str> + use<> {
+    let count = |node: &Cluster| node.view().iter().filter(|member| member.kind == node.kind()).count();
+    let mut most = count(node);
+    move |node| {
+        let replicas = count(node);
+        most = most.max(replicas);
+        (2 * replicas <= most).then_some("it has lost contact with at least half of the replicas")
+    }
 }
 
 impl ReadRequest {
@@ -228,7 +243,9 @@ impl RemoteKv {
 
     /// Streams all later changes of keys that start with `prefix`.
     ///
-    /// Returns once the node has registered the watcher, so no later change is missed.
+    /// Returns once the node has registered the watcher, so no later change is missed. The watch
+    /// [fails](RemoteChanges::next) if that node stops or is sick. Then watch and read the keys again, with a
+    /// client of another replica.
     pub async fn watch(&self, prefix: impl Into<String>) -> Result<RemoteChanges, ChannelError> {
         self.open_watch(prefix.into()).await
     }
@@ -236,20 +253,13 @@ impl RemoteKv {
     #[inline(never)]
     fn open_watch(&self, prefix: String) -> ErasedFuture<'_, Result<RemoteChanges, ChannelError>> {
         ErasedFuture::new(async move {
-            use RequestError::{Busy, Full, Timeout, Unreachable};
             let node = self.receiver(WatchRequest::NAME).map_err(|error| match error {
                 RequestError::NotMember { to } => ChannelError::NotMember { to },
                 _ => ChannelError::NoHandler { peer: self.node },
             })?;
-            let changes = receive_changes(self.cluster.open(node, WatchRequest { prefix }).await?);
-            // A node handles calls in order, so any response to this request proves that the watcher is
-            // registered.
-            while let Err(Busy { .. } | Full { .. } | Timeout { .. } | Unreachable { .. }) =
-                self.get("").await
-            {
-                self.cluster.sleep(RETRY_DELAY).await;
-            }
-            Ok(changes)
+            let probe = || ReadRequest { key: String::new(), is_prefix: false, after: None };
+            let timeout = self.cluster.config().request_timeout;
+            receive_changes(&self.cluster, node, WatchRequest { prefix }, probe, timeout).await
         })
     }
 }

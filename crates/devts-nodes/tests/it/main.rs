@@ -7,6 +7,7 @@ mod common;
 
 mod auto_traits;
 mod backup_outages;
+mod backup_sources;
 mod backup_states;
 mod backups;
 mod cluster;
@@ -38,6 +39,7 @@ mod queue_smol;
 mod reads;
 mod releases;
 mod remote_puts;
+mod remote_watches;
 mod restarts;
 mod service_reports;
 mod services_isolation;

@@ -9,13 +9,15 @@ use crate::lease::LeaseClient;
 use crate::raft::message::{ClientResponse, ProposalPosition, Propose};
 use crate::server::Server;
 use crate::server::context::Cx;
+use crate::status::leader::KnownLeader;
 use crate::storage::map::{Precondition, Versioned, Write};
 use crate::storage::record::Position;
 use crate::support::remote::{self, PAGE_BYTES, WatchMessage};
 use crate::waiters::watchers::Change;
 use bytes::Bytes;
 use devts::handlers::Reply;
-use devts::{Channel, Error, Event};
+use devts::toolkit::extension;
+use devts::{Channel, Cluster, Error, Event};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -154,8 +156,13 @@ impl WatchRequest {
     pub(crate) fn respond(self, server: &mut Server, channel: Channel<WatchMessage, ()>, cx: &Cx) {
         let changes = server.watch(self.prefix);
         let to_change = |Change { key, value }| remote::Change { key, value: value.map(|value| value.value) };
-        cx.spawn(remote::forward_changes(changes, channel, to_change));
+        cx.spawn(remote::forward_changes(Cluster::clone(cx), missing_leader, changes, channel, to_change));
     }
+}
+
+/// A replica without a leader stays in the load balancer, but cannot know whether its peers commit writes.
+fn missing_leader(node: &Cluster) -> Option<&'static str> {
+    extension::<KnownLeader>(node).get().is_none().then_some("it has no leader")
 }
 
 /// Handles a write that a node of this store has sent to its leader. Returns the position of the write in the

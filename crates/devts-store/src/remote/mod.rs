@@ -10,7 +10,7 @@ pub(crate) mod handlers;
 pub(crate) mod lead;
 pub(crate) mod machine;
 mod refusals;
-mod replicas;
+pub(crate) mod replicas;
 pub(crate) mod route;
 mod serving;
 
@@ -158,6 +158,9 @@ impl RemoteStore {
                     let text = frozen_texts::describe(&StoreError::NoMajority);
                     return Err(RequestError::Remote { to: self.node().await?, text });
                 }
+                if let Route::Kind(replicas) = &self.route {
+                    replicas.leave_current(); // its disk may have failed, while the other nodes have the store
+                }
                 self.cluster.sleep(RETRY_DELAY).await;
             }
         })
@@ -276,8 +279,9 @@ impl RemoteStore {
     /// Streams all later changes of keys that start with `prefix`, like
     /// [`StoreHandle::watch`](crate::StoreHandle::watch).
     ///
-    /// Returns once the node has registered the watcher, so no later change is missed. If the stream returns
-    /// `PeerGone`, the node has stopped or failed: watch another node.
+    /// Returns once the node has registered the watcher, so no later change is missed. A watch stays with
+    /// its node, and [fails](RemoteChanges::next) if that node stops or is sick. Then watch again and read the
+    /// keys: a client that is not [bound to one node](RemoteStore::new) chooses a replica that works.
     pub async fn watch(&self, prefix: impl Into<String>) -> Result<RemoteChanges, ChannelError> {
         self.open_watch(prefix.into()).await
     }
@@ -285,20 +289,12 @@ impl RemoteStore {
     #[inline(never)]
     fn open_watch(&self, prefix: String) -> ErasedFuture<'_, Result<RemoteChanges, ChannelError>> {
         ErasedFuture::new(async move {
-            use RequestError::{Busy, Full, Timeout, Unreachable};
             let node = self.node().await.map_err(|error| match error {
                 RequestError::NoMemberOfKind { kind } => ChannelError::NoMemberOfKind { kind },
                 _ => ChannelError::Stopped,
             })?;
-            let changes = remote::receive_changes(self.cluster.open(node, WatchRequest { prefix }).await?);
-            // A node handles calls in order, so any response to this request proves that the watcher is
-            // registered.
-            while let Err(Busy { .. } | Full { .. } | Timeout { .. } | Unreachable { .. }) =
-                self.cluster.request(node, StatusRequest {}).await
-            {
-                self.cluster.sleep(RETRY_DELAY).await;
-            }
-            Ok(changes)
+            let probe = || StatusRequest {};
+            remote::receive_changes(&self.cluster, node, WatchRequest { prefix }, probe, self.timeout).await
         })
     }
 

@@ -184,6 +184,16 @@ impl Replicas {
     }
 }
 
+/// Returns `preferred`, unless it is silent or cannot serve, and one of the `others` can.
+pub async fn avoid_sick_replica(cluster: &Cluster, preferred: NodeId, others: Vec<NodeId>) -> NodeId {
+    let best =
+        async |nodes| rate(cluster.clone(), nodes).await.into_iter().max().filter(|best| best.can_serve);
+    if others.is_empty() || best(vec![preferred]).await.is_some() {
+        return preferred;
+    }
+    best(others).await.map_or(preferred, |rating| rating.node)
+}
+
 /// Returns the ratings of the nodes that respond. A leader that can serve makes the others irrelevant.
 async fn rate(cluster: Cluster, candidates: Vec<NodeId>) -> Vec<Rating> {
     let cluster = &cluster;

@@ -19,4 +19,5 @@ pub mod remote;
 pub mod resume;
 pub mod stall;
 pub mod stamp;
+mod supervision;
 pub mod sync;

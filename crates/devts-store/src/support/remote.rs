@@ -1,18 +1,22 @@
 //! What the remote clients of a store and of a `Kv` have in common: the size of pages, and watching keys over
 //! a channel.
 
+use super::logging::escape_controls;
+use super::supervision::until_unfit;
 use bytes::Bytes;
-use devts::errors::ChannelError;
-use devts::{Channel, Feed, FeedItem};
+use devts::errors::{ChannelError, RequestError};
+use devts::{Channel, Cluster, Event, Feed, FeedItem, NodeId};
 use futures_util::future::select;
 use serde::{Deserialize, Serialize};
 use std::pin::pin;
 use std::time::Duration;
 
+const LOG_TARGET: &str = "devts::node";
+
 /// The approximate size of one page of a scan, in bytes.
 pub const PAGE_BYTES: usize = 1 << 20;
 /// The delay before a request to a busy node is retried.
-pub const RETRY_DELAY: Duration = Duration::from_millis(100);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A change of a key's value that readers can see.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,9 +34,14 @@ pub enum WatchMessage {
     Lagged(u64),
 }
 
-/// Forwards changes to a remote watcher until the channel closes. The watcher never sends, so `recv` only
-/// detects the close.
+/// Forwards changes to a remote watcher until the channel closes, or until `node` may be missing changes
+/// because it is unfit or has some `other_problem`.
+///
+/// The channel is then dropped without being closed. The watcher gets `PeerGone` as after a crash, on which
+/// the clients of all releases watch again.
 pub async fn forward_changes<T>(
+    node: Cluster,
+    other_problem: impl FnMut(&Cluster) -> Option<&'static str>,
     mut changes: Feed<T>,
     channel: Channel<WatchMessage, ()>,
     to_change: impl Fn(T) -> Change,
@@ -51,12 +60,41 @@ pub async fn forward_changes<T>(
             }
         }
     };
-    select(pin!(forward), pin!(channel.recv())).await;
+    let supervise = async {
+        let reason = until_unfit(&node, other_problem).await;
+        let text = format!("this `{}` node ends its remote watches, because {reason}", node.kind());
+        #[expect(clippy::disallowed_methods, reason = "the node may be a `Kv`, and the line names its kind")]
+        devts::toolkit::warn_throttled(&node, LOG_TARGET, "watches", escape_controls(&text));
+    };
+    // The watcher never sends, so `recv` only detects the close.
+    select(pin!(forward), select(pin!(channel.recv()), pin!(supervise))).await;
 }
 
-/// Wraps the watcher's end of the channel that [`forward_changes`] writes to.
-pub fn receive_changes(channel: Channel<(), WatchMessage>) -> RemoteChanges {
-    RemoteChanges(channel)
+/// Opens the watcher's end of the channel that [`forward_changes`] writes to.
+///
+/// A node handles calls in order, so any response to a `probe` proves that the watcher is registered.
+///
+/// # Errors
+///
+/// Fails if the channel cannot be opened, and with `PeerGone` if `node` does not respond within `timeout`.
+pub async fn receive_changes<P: Event>(
+    client: &Cluster,
+    node: NodeId,
+    request: impl Event,
+    probe: fn() -> P,
+    timeout: Duration,
+) -> Result<RemoteChanges, ChannelError> {
+    use RequestError::{Busy, Full, Timeout, Unreachable};
+    let deadline = client.now().saturating_add(timeout);
+    let changes = RemoteChanges(client.open(node, request).await?);
+    while let Some(remaining) = deadline.checked_sub(client.now()) {
+        let response = client.request(node, probe()).timeout(remaining).await.map(drop);
+        if !matches!(response, Err(Busy { .. } | Full { .. } | Timeout { .. } | Unreachable { .. })) {
+            return Ok(changes); // the channel reports a node that has gone
+        }
+        client.sleep(RETRY_DELAY).await;
+    }
+    Err(ChannelError::PeerGone { peer: node })
 }
 
 /// A stream of changes from [`RemoteStore::watch`](crate::RemoteStore::watch) or `RemoteKv::watch`.
@@ -68,8 +106,9 @@ impl RemoteChanges {
     ///
     /// # Errors
     ///
-    /// Returns `PeerGone`, not `None`, if the watched node has stopped or failed. Watch another node in that
-    /// case.
+    /// Returns `PeerGone`, not `None`, if the watched node has stopped or failed. A node also ends its
+    /// watches if it may be missing changes for several seconds: it cannot serve, hangs, has a full disk, or
+    /// is cut off from its peers. In each case, watch again and then read the keys.
     pub async fn next(&mut self) -> Result<Option<FeedItem<Change>>, ChannelError> {
         let message = self.0.recv().await?;
         Ok(message.map(|message| match message {

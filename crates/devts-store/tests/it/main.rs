@@ -44,6 +44,7 @@ mod overload;
 mod placement;
 mod raft_core;
 mod reads;
+mod remote_watches;
 mod runs;
 mod scaling;
 mod scratch_files;

@@ -23,6 +23,7 @@ const LAYERS: &[&str] = &[
     "support::limits",
     "support::feed",
     "support::network",
+    "support::supervision",
     "support::remote",
     "storage",
     "compat::head",

@@ -19,6 +19,13 @@ pub fn has_stepped_aside(cluster: &Cluster) -> bool {
     cluster.core.condition.is_aside()
 }
 
+/// Returns why callers are better off at another node: this one cannot serve, hangs, or has a full disk. The
+/// last two count even if its instance stays in the load balancer, because most of its peers are sick too.
+pub fn why_unfit(cluster: &Cluster) -> Option<String> {
+    let objection = cluster.core.not_ready()?;
+    (!objection.can_serve || cluster.core.is_unwell()).then_some(objection.reason)
+}
+
 /// Returns the state that another member has announced, which it does even while its handlers hang.
 pub fn announced_state(cluster: &Cluster, member: NodeId) -> State {
     let view = cluster.view();
