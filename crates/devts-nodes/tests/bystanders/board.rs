@@ -11,6 +11,8 @@ pub(super) enum Effect {
         instance: usize,
         number: u64,
     },
+    /// The process without a replica has seen the key with this number.
+    Watched(u64),
     JobCompleted(u64),
     RunCompleted,
     LeaseStep,

@@ -4,7 +4,8 @@ use super::board::Effect;
 use super::instance::Instance;
 use super::service::Service;
 use super::shop::{BLOCKS_PER_MIB, Download, Quote, Restocked, request_outcome};
-use super::store;
+use super::store::{self, with_store};
+use super::watchers::WATCHED;
 use super::ways::{Operation, Way};
 use super::web::{KEYS, NUMBERS};
 use devts::toolkit::to_cbor;
@@ -65,9 +66,7 @@ impl Service {
             Way::Stream => {
                 self.until(received(), async { outcome(web.streams.append(NUMBERS, number).await) }).await
             }
-            Way::RemoteWrite | Way::RemoteRead | Way::RemotePush | Way::Schedule | Way::Lease => {
-                unreachable!("no instance makes such a call")
-            }
+            _ => unreachable!("no instance makes such a call"),
         }
     }
 
@@ -80,10 +79,26 @@ impl Service {
             ),
             Way::RemoteRead => remote_outcome(store.get("limit").await),
             Way::RemotePush => outcome(self.client.queues.push(NUMBERS, &self.unique_number()).await),
+            Way::RemoteWatch | Way::RemoteKvWatch => self.change_watched_key(way).await,
+            Way::RemoteStream => outcome(self.client.streams.read::<u64>(NUMBERS, None).await),
+            Way::RemoteBackup => remote_outcome(store.backup().await),
             Way::Schedule => outcome(self.board.expect(Effect::RunCompleted).await),
             Way::Lease => outcome(self.board.expect(Effect::LeaseStep).await),
             _ => unreachable!("only an instance makes such a call"),
         }
+    }
+
+    async fn change_watched_key(&self, way: Way) -> Outcome {
+        let writer = self.instance(self.healthy);
+        let number = self.unique_number();
+        let key = format!("{WATCHED}{number}");
+        let put = async {
+            match way {
+                Way::RemoteWatch => with_store!(&writer.store, |store| outcome(store.put(key, "").await)),
+                _ => outcome(writer.web.services.kv().put(key, "").await),
+            }
+        };
+        self.until(Effect::Watched(number), put).await
     }
 
     /// Makes a call, and if that succeeds, waits for its effect.

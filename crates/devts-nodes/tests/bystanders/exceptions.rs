@@ -107,6 +107,13 @@ const EXCEPTIONS: &[Exception] = &[
         reason: "A write that was sent to it until then also waits for its disk",
     },
     Exception {
+        ways: Only(&[Way::RemoteWatch, Way::RemoteKvWatch]),
+        kinds: Only(&[Kind::HungDisk]),
+        needs_leader: false,
+        allows: &[FirstWait(17)],
+        reason: "A replica takes up to 10 s to find that it hangs, and ends its watches 5 s later",
+    },
+    Exception {
         ways: Only(&[Way::RateLimit]),
         kinds: Only(&[Kind::Freeze]),
         needs_leader: false,

@@ -34,6 +34,7 @@ mod store;
 mod store_core;
 mod terms;
 mod trouble;
+mod watchers;
 mod ways;
 mod web;
 mod workload;

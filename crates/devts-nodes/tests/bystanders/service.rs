@@ -6,11 +6,13 @@ use super::hardware::Hardware;
 use super::instance::{Instance, SEEDS};
 use super::plan::{FOUNDERS, Plan};
 use super::store::with_store;
+use super::watchers::{watch_map, watch_store};
 use devts::sim::{Machine, MachineId, World};
 use devts::{Node, Process, Result};
 use devts_fixtures::load::Outcome;
 use devts_fixtures::{SECOND, wait_while};
 use devts_nodes::queue::{Queues, RemoteQueues};
+use devts_nodes::streams::{History, RemoteStreams};
 use devts_store::{RemoteStore, Store};
 use futures_util::future::try_join_all;
 use std::cell::{Cell, RefCell};
@@ -24,6 +26,8 @@ pub(super) struct Service {
     /// A restart replaces an instance, while calls may still use the previous one.
     instances: RefCell<Vec<Rc<Instance>>>,
     pub(super) client: Client,
+    /// An instance that is not the culprit's.
+    pub(super) healthy: usize,
     /// For each instance, a key that it owns while all are well.
     pub(super) keys: Vec<String>,
     next_number: Cell<u64>,
@@ -36,15 +40,20 @@ pub(super) struct Client {
     host: MachineId,
     pub(super) store: RemoteStore,
     pub(super) queues: RemoteQueues,
+    pub(super) streams: RemoteStreams,
 }
 
 impl Client {
-    async fn connect(host: Machine, instance: &Instance) -> Result<Client> {
+    async fn connect(host: Machine, instance: &Instance, board: &Board) -> Result<Client> {
         let process = Process::new(SEEDS).with_runtime(host.clone());
         let kind = with_store!(&instance.store, |store| store.node().kind());
         let store = RemoteStore::connect(&process, kind).await?;
         let queues = RemoteStore::of_kind(store.cluster(), <Store<Queues> as Node>::kind()).into();
-        Ok(Client { host: host.id(), store, queues })
+        let guest = store.cluster();
+        let streams = RemoteStore::of_kind(guest, <Store<History> as Node>::kind()).into();
+        guest.spawn(watch_store(store.clone(), board.clone()));
+        guest.spawn(watch_map(guest.clone(), instance.web.services.kv().node().id(), board.clone()));
+        Ok(Client { host: host.id(), store, queues, streams })
     }
 }
 
@@ -74,7 +83,7 @@ impl Service {
         duties::take_leadership(&instances[plan.leader]).await?;
         // The leader wins the leases and most claims of jobs, because its commands need no forwarding.
         instances.iter().for_each(|instance| instance.web.start_work(&instance.hardware, &board));
-        let client = Client::connect(world.machine("client"), &instances[0]).await?;
+        let client = Client::connect(world.machine("client"), &instances[plan.origin], &board).await?;
         world.sleep(SECOND).await;
         if plan.is_warm {
             for instance in &instances {
@@ -85,6 +94,7 @@ impl Service {
             world: world.clone(),
             board,
             client,
+            healthy: (plan.origin + 1) % instances.len(),
             keys: instances.iter().map(Instance::own_key).collect(),
             instances: RefCell::new(instances.into_iter().map(Rc::new).collect()),
             next_number: Cell::new(0),

@@ -51,6 +51,14 @@ ways! {
     /// A message, until a subscriber of the peer has it.
     Topic,
     Stream,
+    /// A put on a healthy instance, until the watch of a `RemoteStore` has led to its key.
+    RemoteWatch,
+    /// The same with a `RemoteKv`, whose first watch is on the culprit's instance.
+    RemoteKvWatch,
+    /// One poll of `RemoteStreams`, as in `devts stream follow`.
+    RemoteStream,
+    /// Downloads a backup through a `RemoteStore`.
+    RemoteBackup,
 }
 
 /// The interval of the schedule, and of the steps of the continuous work.
@@ -59,12 +67,35 @@ pub(super) const PERIOD: Duration = Duration::from_secs(2);
 impl Way {
     /// Returns whether the caller is no instance, but a process without a replica or an outside observer.
     pub(super) fn is_from_outside(self) -> bool {
-        matches!(self, Way::RemoteWrite | Way::RemoteRead | Way::RemotePush | Way::Schedule | Way::Lease)
+        use Way::{
+            RemoteBackup, RemoteKvWatch, RemotePush, RemoteRead, RemoteStream, RemoteWatch, RemoteWrite,
+        };
+        matches!(
+            self,
+            RemoteWrite
+                | RemoteRead
+                | RemotePush
+                | RemoteWatch
+                | RemoteKvWatch
+                | RemoteStream
+                | RemoteBackup
+                | Way::Schedule
+                | Way::Lease
+        )
     }
 
     /// Returns whether a call waits for the state machine of the program's own store.
     pub(super) fn uses_engine(self) -> bool {
-        matches!(self, Way::Command | Way::Read | Way::Subscribe | Way::RemoteWrite | Way::RemoteRead)
+        matches!(
+            self,
+            Way::Command
+                | Way::Read
+                | Way::Subscribe
+                | Way::RemoteWrite
+                | Way::RemoteRead
+                | Way::RemoteWatch
+                | Way::RemoteBackup
+        )
     }
 
     /// Returns by how much the time of a call depends on when it starts.

@@ -94,6 +94,7 @@ fn mean_gap(plan: &Plan, way: Way, origin: Option<usize>) -> Duration {
         // own.
         Way::Event if origin == Some(plan.origin) && plan.culprit.disturbs_disks() => SECOND / 2,
         Way::Event | Way::Login | Way::Job => 2 * SECOND,
+        Way::RemoteBackup => 10 * SECOND,
         _ if way.is_from_outside() => SECOND,
         _ => 3 * SECOND,
     }
