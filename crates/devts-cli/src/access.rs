@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::kinds;
 use crate::nodes::Nodes;
 use crate::output::{Lines, note};
-use devts::__private::{RequiredCredential, founding};
+use devts::__private::{DEFAULT_PORT, RequiredCredential, founding};
 use devts::closures::{App, AppNode};
 use devts::errors::{JoinError, Refusal};
 use devts::process::{security_from_env, variable};
@@ -12,6 +12,7 @@ use devts::remote::KnownNode;
 use devts::security::{Certificates, Keyring, Protection};
 use devts::settings::ToSeeds;
 use devts::stats::{PeerStats, Way};
+use devts::toolkit::validate_seeds;
 use devts::{Cluster, Member, NodeHandle};
 use futures_util::future::{Either, select};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,8 +41,8 @@ const CLUSTER: &str = "DEVTS_CLUSTER";
 /// The arguments shared by all commands that join a cluster.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Access {
-    /// Address of a member: `host:port`, or only the port if it runs on this machine. Separate several
-    /// addresses with commas
+    /// Address of a member: `host:port`, only the host if its port is 2233, or only the port if it runs on
+    /// this machine. Separate several addresses with commas
     #[arg(value_name = "ADDR", value_parser = address)]
     pub(crate) address: String,
     /// File containing the cluster key. Defaults to the key in DEVTS_KEYS, or else the file named by
@@ -71,8 +72,22 @@ fn address(text: &str) -> Result<String, String> {
     if text.to_seeds().is_empty() {
         return Err("invalid address: the argument is empty".into());
     }
-    devts::toolkit::validate_seeds(text).map_err(|why| format!("invalid address: {why}"))?;
-    Ok(text.to_owned())
+    let text = with_default_ports(text);
+    validate_seeds(&text).map_err(|why| format!("invalid address: {why}"))?;
+    Ok(text)
+}
+
+/// Completes each host without a port as in `DEVTS_SEEDS`. Invalid addresses stay, so that errors quote them.
+pub(crate) fn with_default_ports(list: &str) -> String {
+    let complete = |address: String| {
+        let with_port = format!("{address}:{DEFAULT_PORT}");
+        if validate_seeds(&address).is_err() && validate_seeds(&with_port).is_ok() {
+            with_port
+        } else {
+            address
+        }
+    };
+    Vec::from_iter(list.to_seeds().into_iter().map(complete)).join(",")
 }
 
 /// Where `--via` must find a node of its kind.
@@ -427,5 +442,22 @@ impl<S> Guest<S> {
             seconds_unlinked = if linked { 0 } else { seconds_unlinked + 1 };
         }
         Err(Failure::lost())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::address;
+
+    #[test]
+    fn host_without_a_port_gets_the_default_port_of_seed_addresses() {
+        for (text, expected) in [
+            ("shop-1", "shop-1:2233"),
+            ("10.0.0.7", "10.0.0.7:2233"),
+            ("[::1]", "[::1]:2233"),
+            ("shop-1, shop-2:4000,4001", "shop-1:2233,shop-2:4000,4001"),
+        ] {
+            assert_eq!(address(text).as_deref(), Ok(expected));
+        }
     }
 }

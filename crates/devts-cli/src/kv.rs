@@ -6,6 +6,7 @@ use crate::json_value::to_hex;
 use crate::map::{Kind, Map};
 use crate::output::{Lines, json, line, note, one_line, printable};
 use clap::Subcommand;
+use devts::NodeId;
 use devts::errors::ChannelError;
 use devts_nodes::{FeedItem, VALUE_MAX, redact_key};
 use serde::Serialize;
@@ -189,7 +190,10 @@ impl Kv {
         };
         let command = async |guest: &Guest| {
             let kind = Kind::of(guest, self.store, self.map.as_deref()).await?;
-            let find = async || Map::of(guest, &kind, access.timeout()).await;
+            let find = async |failed| {
+                let node = kind.node(guest, failed, access.timeout()).await?;
+                Ok((node, Map::on(guest, &kind, node, access.timeout())))
+            };
             self.verb.perform(guest, find, access.json).await
         };
         access.run_as_guest(command).await
@@ -207,10 +211,10 @@ impl Verb {
     async fn perform(
         &self,
         guest: &Guest,
-        find: impl AsyncFn() -> Result<Map, Failure>,
+        find: impl AsyncFn(Option<NodeId>) -> Result<(NodeId, Map), Failure>,
         as_json: bool,
     ) -> Result<(), Failure> {
-        let map = find().await?;
+        let (node, map) = find(None).await?;
         let missing = |key: &str| Failure::not_found(format!("key {key:?} not found"));
         match self {
             Verb::Get { key, raw, .. } => {
@@ -246,18 +250,19 @@ impl Verb {
             }
             Verb::Watch { prefix, .. } => {
                 let lines = Lines::new(as_json);
-                guest.until_stopped(Some(&lines), watch(guest, map, find, prefix, &lines)).await
+                guest.until_stopped(Some(&lines), watch(guest, node, map, find, prefix, &lines)).await
             }
         }
     }
 }
 
-/// Prints the changes that one node reports. If that node goes away, resumes on another node of the same
-/// kind.
+/// Prints the changes that one node reports. If that node goes away or is sick, resumes on the next node of
+/// the same kind.
 async fn watch(
     guest: &Guest,
+    mut node: NodeId,
     mut map: Map,
-    find: impl AsyncFn() -> Result<Map, Failure>,
+    find: impl AsyncFn(Option<NodeId>) -> Result<(NodeId, Map), Failure>,
     prefix: &str,
     lines: &Lines,
 ) -> Result<(), Failure> {
@@ -269,12 +274,12 @@ async fn watch(
             ) => {}
             Err(error) => return Err(error.into()),
         }
-        lines.note("lost the connection to the watched node; some changes may be missed while reconnecting");
+        lines.note("the watched node is gone or cannot serve; some changes may be missed while reconnecting");
         // The only node with the map may be restarting, so keep retrying. If all members are gone,
         // `Guest::until_stopped` cancels this loop.
-        map = loop {
+        (node, map) = loop {
             guest.sleep(RETRY_DELAY).await;
-            if let Ok(found) = find().await {
+            if let Ok(found) = find(Some(node)).await {
                 break found;
             }
         };

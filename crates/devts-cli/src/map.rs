@@ -62,15 +62,31 @@ impl Kind {
 
     /// Returns a ready node that serves the map, preferring the instance at ADDR. Waits up to `time` for a
     /// node to become ready.
-    async fn node(&self, guest: &Guest, time: Duration) -> Result<NodeId, Failure> {
-        self.node_of_kind(guest, &self.target_kind(guest).await?, time).await
+    ///
+    /// A sick node can still be ready, so the search continues after a node that has `failed`. Repeated
+    /// failures thus try each node in turn.
+    pub(crate) async fn node(
+        &self,
+        guest: &Guest,
+        failed: Option<NodeId>,
+        time: Duration,
+    ) -> Result<NodeId, Failure> {
+        self.node_of_kind(guest, &self.target_kind(guest).await?, failed, time).await
     }
 
-    async fn node_of_kind(&self, guest: &Guest, kind: &str, time: Duration) -> Result<NodeId, Failure> {
+    async fn node_of_kind(
+        &self,
+        guest: &Guest,
+        kind: &str,
+        failed: Option<NodeId>,
+        time: Duration,
+    ) -> Result<NodeId, Failure> {
         let until = guest.now() + time;
         loop {
             let view = guest.view();
-            let ids = guest.members();
+            let mut ids = guest.members();
+            let tried = ids.iter().position(|id| Some(*id) == failed).map_or(0, |position| position + 1);
+            ids.rotate_left(tried);
             let mut nodes = ids.iter().filter_map(|id| view.member(*id)).filter(|node| node.kind == kind);
             let has_members = nodes.clone().next().is_some();
             match nodes.find(|node| node.ready) {
@@ -170,12 +186,11 @@ pub(crate) enum Map {
 pub(crate) type Value = (Vec<u8>, Option<u64>);
 
 impl Map {
-    /// Connects to a node of the given kind. `time` bounds the wait for a ready node, and each `Store`
-    /// request.
-    pub(crate) async fn of(guest: &Guest, kind: &Kind, time: Duration) -> Result<Map, Failure> {
+    /// Returns a client for a node of the given kind. `time` bounds each `Store` request.
+    pub(crate) fn on(guest: &Guest, kind: &Kind, node: NodeId, time: Duration) -> Map {
         match kind {
-            Kind::Kv(_) => Ok(Map::Kv(RemoteKv::new(guest, kind.node(guest, time).await?))),
-            Kind::Store => Ok(Map::Store(store(guest, &kind.target_kind(guest).await?, time).await?)),
+            Kind::Kv(_) => Map::Kv(RemoteKv::new(guest, node)),
+            Kind::Store => Map::Store(RemoteStore::new(guest, node).within(time)),
         }
     }
 
@@ -250,7 +265,7 @@ impl Map {
 
 /// Returns a client for a ready `Store` node of this kind, with `time` as its request timeout.
 pub(crate) async fn store(guest: &Guest, kind: &str, time: Duration) -> Result<RemoteStore, Failure> {
-    Ok(RemoteStore::new(guest, Kind::Store.node_of_kind(guest, kind, time).await?).within(time))
+    Ok(RemoteStore::new(guest, Kind::Store.node_of_kind(guest, kind, None, time).await?).within(time))
 }
 
 /// Returns the kinds of the stores that ADDR and `--via` select. If that instance has none, returns the one

@@ -3,7 +3,7 @@
 use super::bulk::{Bulk, failure};
 use super::connect;
 use super::input::{Chunk, Format, InvalidLine, read_stdin};
-use crate::access::{Access, Guest};
+use crate::access::{Access, Guest, with_default_ports};
 use crate::failure::Failure;
 use crate::output::{json, line, note};
 use devts::process::seeds_from_env;
@@ -75,6 +75,10 @@ fn duration(text: &str) -> Result<Duration, String> {
 
 impl Push {
     pub(super) async fn run(mut self) -> Result<(), Failure> {
+        // With fewer arguments, a host without a port cannot be told from the name of a queue.
+        if self.job.is_some() {
+            self.access.address = with_default_ports(&self.access.address);
+        }
         let has_address = validate_seeds(&self.access.address).is_ok();
         let queue = self.resolve()?;
         let job = self.single_job()?;

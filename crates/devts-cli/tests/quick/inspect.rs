@@ -308,7 +308,7 @@ fn exit_codes_distinguish_failure_causes() {
     let (code, error) = failure(&["watch", &member.port(), "--events", "Order"]);
     assert_eq!((code, error.contains("Order")), (1, true), "{error}");
 
-    for text in ["", "foo:bar", "foo", "99999", "http://foo:2233", "2233,foo:0"] {
+    for text in ["", "foo:bar", "10.1", "99999", "http://foo:2233", "2233,foo:0"] {
         let (code, error) = failure(&["members", text]);
         assert_eq!((code, error.contains("invalid address") && error.contains(text)), (2, true), "{error}");
     }

@@ -179,6 +179,26 @@ fn kv_watch_fails_over_to_another_node() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn kv_watch_leaves_a_node_that_hangs() {
+    let first = Member::run(1, None, Kv::default());
+    let second = Member::run(2, Some(first.address()), Kv::default());
+    first.wait_for(2);
+    let mut watch = Running::start(&["kv", "watch", &first.port()]);
+    put_repeatedly(&second, "before");
+    watch.wait_for("before");
+    let hang = first.node.call(|_, _| Box::pin(std::future::pending::<()>()));
+    first.spawn(async move { _ = hang.await });
+    second.block_on(second.sleep(Duration::from_secs(1)));
+    let hung_at = second.now();
+    put_repeatedly(&second, "after");
+    assert_eq!(watch.wait_for("after"), "after\t1\\n2");
+    // The node stays ready for 75 s, so the command must not wait for it to step aside.
+    assert!(second.now() - hung_at < Duration::from_secs(50));
+    watch.stop();
+}
+
+#[test]
 fn a_watch_waits_while_the_only_node_with_a_map_restarts() {
     let only = Member::run(1, None, Kv::default());
     // `other` learns during its join that the `Kv` node is ready.
