@@ -48,7 +48,10 @@ impl Engine {
     pub fn open(directory: &Path) -> Result<Engine> {
         std::fs::create_dir_all(directory)?;
         let file = directory.join("etcd.redb");
-        let database = Database::builder().set_cache_size(128 << 20).create(&file)?;
+        let database = Database::builder()
+            .set_cache_size(128 << 20)
+            .set_check_integrity_on_open(true) // reads verify no checksum
+            .create(&file)?;
         let engine = Engine { database: database.into(), file };
         let transaction = engine.write()?;
         transaction.open_table(ROWS)?;
@@ -64,7 +67,7 @@ impl Engine {
 
     fn write(&self) -> Result<WriteTransaction> {
         let mut transaction = self.database.begin_write()?;
-        transaction.set_quick_repair(true); // otherwise a restart after a crash scans the whole file
+        transaction.set_two_phase_commit(true); // otherwise redb takes damage for an unfinished commit
         Ok(transaction)
     }
 }

@@ -21,7 +21,10 @@ struct Notes(Arc<Database>);
 impl Notes {
     fn open(directory: &Path) -> Result<Notes> {
         std::fs::create_dir_all(directory)?;
-        let database = Database::builder().set_cache_size(64 << 20).create(directory.join("notes.redb"))?;
+        let database = Database::builder()
+            .set_cache_size(64 << 20)
+            .set_check_integrity_on_open(true) // reads verify no checksum
+            .create(directory.join("notes.redb"))?;
         let transaction = begin_write(&database)?;
         transaction.open_table(NOTES)?;
         transaction.open_table(POSITION)?;
@@ -39,7 +42,7 @@ impl Notes {
 
 fn begin_write(database: &Database) -> Result<WriteTransaction> {
     let mut transaction = database.begin_write()?;
-    transaction.set_quick_repair(true); // otherwise a restart after a crash scans the whole file
+    transaction.set_two_phase_commit(true); // otherwise redb takes damage for an unfinished commit
     Ok(transaction)
 }
 
@@ -138,16 +141,19 @@ fn notes_follow_the_rules() -> Result {
 }
 
 #[cfg(test)]
-#[path = "../src/crash.rs"]
-mod crash;
+#[path = "../src/damage.rs"]
+mod damage;
 #[cfg(test)]
 #[path = "../src/shown.rs"]
 mod shown;
 
 #[test]
 #[cfg_attr(windows, ignore = "Windows cannot copy a file that redb has locked")]
-fn restart_after_a_crash_needs_no_repair_scan() -> Result {
-    crash::assert_no_repair_scan(Notes::open, "notes.redb")
+fn file_with_a_damaged_value_is_refused() -> Result {
+    damage::assert_damage_is_refused(Notes::open, "notes.redb", |text| Edit::Write {
+        title: "a".into(),
+        text,
+    })
 }
 
 #[test]

@@ -60,13 +60,16 @@ impl DiskMachine for Words {
 
 fn begin_write(database: &Database) -> Result<WriteTransaction> {
     let mut write = database.begin_write()?;
-    write.set_quick_repair(true); // otherwise a restart after a crash scans the whole file
+    write.set_two_phase_commit(true); // otherwise redb takes damage for an unfinished commit
     Ok(write)
 }
 
 fn open(directory: &std::path::Path) -> Result<Words> {
     std::fs::create_dir_all(directory)?;
-    let database = Database::builder().set_cache_size(64 << 20).create(directory.join("words.redb"))?;
+    let database = Database::builder()
+        .set_cache_size(64 << 20)
+        .set_check_integrity_on_open(true) // reads verify no checksum
+        .create(directory.join("words.redb"))?;
     let write = begin_write(&database)?;
     write.open_table(WORDS)?;
     write.commit()?;
@@ -94,11 +97,11 @@ fn words_follow_the_rules() -> Result {
 }
 
 #[cfg(test)]
-#[path = "../src/crash.rs"]
-mod crash;
+#[path = "../src/damage.rs"]
+mod damage;
 
 #[test]
 #[cfg_attr(windows, ignore = "Windows cannot copy a file that redb has locked")]
-fn restart_after_a_crash_needs_no_repair_scan() -> Result {
-    crash::assert_no_repair_scan(open, "words.redb")
+fn file_with_a_damaged_value_is_refused() -> Result {
+    damage::assert_damage_is_refused(open, "words.redb", |word| word)
 }

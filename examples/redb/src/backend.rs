@@ -1,7 +1,7 @@
 //! Runs redb on a [`Disk`], which is a directory in production and a simulated disk in tests.
 
 use devts::rt::{Disk, File, Lock};
-use redb::{BackendError, Database, StorageBackend};
+use redb::{BackendError, Database, DatabaseError, StorageBackend, StorageError};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 const FILE: &str = "data.redb";
@@ -24,13 +24,27 @@ pub(crate) fn open(
         file.set_len(0)?;
     }
     let backend = Backend { file, unsynced: AtomicUsize::new(0), _lock: lock };
-    let database = Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(backend)?;
+    let database = Database::builder()
+        .set_cache_size(CACHE_BYTES)
+        .set_check_integrity_on_open(true) // reads verify no checksum
+        .create_with_backend(backend)
+        .map_err(explain)?;
     if is_new {
         initialize(&database)?;
         disk.rename(NEW_FILE, FILE)?;
     }
     disk.sync()?;
     Ok(database)
+}
+
+fn explain(error: DatabaseError) -> devts::Error {
+    match error {
+        DatabaseError::Storage(StorageError::Corrupted(why)) => devts::Error::msg(format!(
+            "cannot open `{FILE}`, because it is corrupted: {why}. Move the file away and restart, so that this \
+             instance gets the data of its peers, or restore a backup"
+        )),
+        error => error.into(),
+    }
 }
 
 #[derive(Debug)]

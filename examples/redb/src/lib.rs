@@ -2,5 +2,5 @@
 
 mod backend;
 #[cfg(test)]
-mod crash;
+mod damage;
 pub mod machine;

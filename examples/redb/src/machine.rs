@@ -191,7 +191,7 @@ impl DiskMachine for Tables {
 
 fn begin_write(database: &Database) -> Result<WriteTransaction> {
     let mut transaction = database.begin_write()?;
-    transaction.set_quick_repair(true); // otherwise a restart after a crash scans the whole file
+    transaction.set_two_phase_commit(true); // otherwise redb takes damage for an unfinished commit
     Ok(transaction)
 }
 

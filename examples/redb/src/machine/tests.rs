@@ -1,4 +1,4 @@
-//! Versions, compared records, installs and crashes, without a store.
+//! Versions, compared records, installs and damaged files, without a store.
 
 use super::*;
 use devts::Process;
@@ -141,7 +141,9 @@ fn large_install_is_fsynced_while_it_is_written() -> Result {
 }
 
 #[test]
-fn restart_after_a_crash_needs_no_repair_scan() -> Result {
+fn file_with_a_damaged_value_is_refused() -> Result {
     let open = |path: &Path| Tables::open(Process::from_vars([("DEVTS_DATA", path)])?.disk("redb")?);
-    crate::crash::assert_no_repair_scan(open, "redb/data.redb")
+    crate::damage::assert_damage_is_refused(open, "redb/data.redb", |value| {
+        Command::Set("a".into(), Some(value))
+    })
 }
