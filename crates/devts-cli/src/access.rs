@@ -79,6 +79,9 @@ fn address(text: &str) -> Result<String, String> {
 
 /// Completes each host without a port as in `DEVTS_SEEDS`. Invalid addresses stay, so that errors quote them.
 pub(crate) fn with_default_ports(list: &str) -> String {
+    if validate_seeds(list).is_ok() {
+        return list.to_owned(); // messages repeat it as it was typed
+    }
     let complete = |address: String| {
         let with_port = format!("{address}:{DEFAULT_PORT}");
         if validate_seeds(&address).is_err() && validate_seeds(&with_port).is_ok() {
@@ -455,7 +458,8 @@ mod tests {
             ("shop-1", "shop-1:2233"),
             ("10.0.0.7", "10.0.0.7:2233"),
             ("[::1]", "[::1]:2233"),
-            ("shop-1, shop-2:4000,4001", "shop-1:2233,shop-2:4000,4001"),
+            ("4001", "4001"),
+            ("shop-1, shop-2:4000,4001", "shop-1:2233,shop-2:4000,127.0.0.1:4001"),
         ] {
             assert_eq!(address(text).as_deref(), Ok(expected));
         }
