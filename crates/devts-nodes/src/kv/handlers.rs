@@ -7,7 +7,7 @@ use super::map::Write;
 use super::map::deadlines::RemainingTtl;
 use super::name::map_name;
 use super::node::{Kv, KvInfo};
-use super::remote::{Page, PutRequest, PutWithTtlRequest, ReadRequest, WatchRequest, detect_isolation};
+use super::remote::{Page, PutRequest, PutWithTtlRequest, ReadRequest, WatchRequest};
 use super::snapshot::NodeSnapshot;
 use super::transfer::Mode;
 use super::ttl::estimates::RemainingTtlsRequest;
@@ -100,9 +100,7 @@ impl Node for Kv {
     ) -> devts::Result {
         let changes = self.watch(prefix);
         let channel = cx.accept()?;
-        cx.spawn(forward_changes(Cluster::clone(cx), detect_isolation(cx), changes, channel, |change| {
-            change
-        }));
+        cx.spawn(forward_changes(Cluster::clone(cx), |_| None, changes, channel, |change| change));
         Ok(())
     }
 

@@ -56,21 +56,6 @@ pub(crate) struct WatchRequest {
     pub(crate) prefix: String,
 }
 
-/// Returns the check that ends a remote watch if its node loses half of the replicas, which may continue
-/// without it.
-///
-/// The check counts only the replicas that the node has reached during this watch. The map needs no quorum,
-/// so a client that finds no better replica must be able to keep a new watch on the same node.
-pub(super) fn detect_isolation(node: &Cluster) -> impl FnMut(&Cluster) -> Option<&'static str> + use<> {
-    let count = |node: &Cluster| node.view().iter().filter(|member| member.kind == node.kind()).count();
-    let mut most = count(node);
-    move |node| {
-        let replicas = count(node);
-        most = most.max(replicas);
-        (2 * replicas <= most).then_some("it has lost contact with at least half of the replicas")
-    }
-}
-
 impl ReadRequest {
     /// Returns the requested page of the map.
     pub(crate) fn respond(&self, map: &KvMap) -> Page {

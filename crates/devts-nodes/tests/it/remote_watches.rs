@@ -1,7 +1,7 @@
 //! The watch of a `RemoteKv` fails when its replica no longer applies the writes of its peers.
 
 use devts::errors::ChannelError;
-use devts::sim::{Fault, Machine, World};
+use devts::sim::{Fault, Machine, MachineId, World};
 use devts::{FeedItem, Process, Result};
 use devts_fixtures::nodes::Quiet;
 use devts_fixtures::{SECOND, timeout, try_with_world};
@@ -13,6 +13,7 @@ struct Service {
     host: Machine,
     watched: KvHandle,
     peer: KvHandle,
+    other_hosts: [MachineId; 2],
     client: RemoteKv,
 }
 
@@ -38,6 +39,7 @@ fn with_service(test: impl AsyncFnOnce(&World, Service) -> Result) {
             host: hosts[0].clone(),
             watched: replicas[0].clone(),
             peer: replicas[1].clone(),
+            other_hosts: [hosts[1].id(), hosts[2].id()],
             client,
         };
         test(world, service).await
@@ -84,19 +86,17 @@ fn watch_fails_if_a_turn_of_its_replica_hangs() {
 #[test]
 fn watch_fails_if_its_replica_is_cut_off_from_its_peers() {
     assert_watch_fails(|world, service| {
-        let peers = ["n2", "n3"].map(|name| world.machine(name).id());
-        world.apply(&Fault::partition(service.host.id(), peers)).unwrap();
+        world.apply(&Fault::partition(service.host.id(), service.other_hosts)).unwrap();
     });
 }
 
 #[test]
-fn new_watch_lasts_on_the_only_surviving_replica() {
+fn watch_lasts_on_the_only_surviving_replica() {
     with_service(async |world, service| {
-        for name in ["n2", "n3"] {
-            world.apply(&Fault::power_off(world.machine(name).id()))?;
-        }
-        world.sleep(10 * SECOND).await;
         let mut changes = service.client.watch("flag").await?;
+        for host in service.other_hosts {
+            world.apply(&Fault::power_off(host))?;
+        }
         world.sleep(30 * SECOND).await;
         service.watched.put("flag", "new").await?;
         let item = changes.next().await?;

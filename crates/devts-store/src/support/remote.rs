@@ -41,7 +41,7 @@ pub enum WatchMessage {
 /// the clients of all releases watch again.
 pub async fn forward_changes<T>(
     node: Cluster,
-    other_problem: impl FnMut(&Cluster) -> Option<&'static str>,
+    other_problem: fn(&Cluster) -> Option<&'static str>,
     mut changes: Feed<T>,
     channel: Channel<WatchMessage, ()>,
     to_change: impl Fn(T) -> Change,
@@ -108,7 +108,7 @@ impl RemoteChanges {
     ///
     /// Returns `PeerGone`, not `None`, if the watched node has stopped or failed. A node also ends its
     /// watches if it may be missing changes for several seconds: it cannot serve, hangs, has a full disk, or
-    /// is cut off from its peers. In each case, watch again and then read the keys.
+    /// belongs to a store and knows no leader. In each case, watch again and then read the keys.
     pub async fn next(&mut self) -> Result<Option<FeedItem<Change>>, ChannelError> {
         let message = self.0.recv().await?;
         Ok(message.map(|message| match message {

@@ -18,7 +18,7 @@ const GRACE: Duration = Duration::from_secs(4);
 /// that leaves its instance in the load balancer.
 pub(super) async fn until_unfit(
     node: &Cluster,
-    mut other_problem: impl FnMut(&Cluster) -> Option<&'static str>,
+    other_problem: fn(&Cluster) -> Option<&'static str>,
 ) -> String {
     let grace = scale_timeout(node, GRACE);
     let mut unfit_since = None;
