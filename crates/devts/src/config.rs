@@ -233,7 +233,7 @@ pub enum OnMinority {
 pub(crate) enum MinorityRule {
     Continue,
     Stop,
-    /// Stop only if a majority has existed, and has been lost through failures.
+    /// Stop only if three or more nodes have run together, and failures have left no majority of them.
     StopIfLost,
 }
 

@@ -3,49 +3,83 @@
 use super::Driver;
 use crate::api::handle::StopError;
 use crate::config::MinorityRule;
+use crate::message::record::Holding;
 use crate::node_core::Cause;
 use devts_proto::Instant;
 use devts_proto::engine::{ChangeKind, MemberChange};
+use devts_proto::member::State;
 use log::Level;
 use std::time::Duration;
 
 /// The lower bound for `minority_timeout`. A founder has no majority until the other nodes have joined.
 const LEAST_MINORITY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The smallest number of nodes of which one can fail without taking the majority with it.
+const LEAST_SIZE: usize = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct Minority {
     since: Option<Instant>,
-    /// Whether a majority of the expected nodes is known to have run. All nodes of a process share `expect`,
-    /// so a kind may have fewer nodes than that.
-    has_had_majority: bool,
-    /// How many of the expected nodes have left gracefully, and have not been replaced.
-    departed: usize,
+    /// How many nodes of this kind have run at the same time, up to `expect`, without those that have left
+    /// gracefully. All nodes of a process share `expect`, so a kind may have fewer nodes than that.
+    size: usize,
 }
 
 impl Driver {
-    pub(super) fn count_departures(&mut self, change: &MemberChange) {
+    /// Determines the size of the kind at the join. A process that a node of another kind admits on the
+    /// minority side knows of the majority only as failed members, and must not serve.
+    pub(super) fn note_size_at_join(&mut self, now: Instant) {
+        if self.core.minority_rule != MinorityRule::StopIfLost {
+            return;
+        }
+        let expected = self.core.config.engine.expect;
+        // A node without data has replaced the failed members, or cannot start without them anyway.
+        let has_data = self.core.founding.holding() == Holding::Data;
+        let failed = if has_data { self.count_failed_replicas(now) } else { 0 };
+        self.minority.size = (self.count_own_kind(expected) + failed).min(expected);
+        self.stop_in_minority(now);
+    }
+
+    /// Returns how many of the failed nodes of this kind have run at the same time. Members also remember
+    /// the predecessors of a node whose disk has been replaced, which have run one after another.
+    fn count_failed_replicas(&self, now: Instant) -> usize {
+        let wall = self.core.runtime.wall();
+        let peers = self.engine.known().filter(|known| known.claim.kind == self.core.kind);
+        let lifetimes = peers.filter_map(|known| {
+            let State::Down(removed) = known.state else { return None };
+            let started = Duration::from_micros(known.claim.life.boot);
+            Some(started..wall.saturating_sub(now.since(removed) + known.out_before))
+        });
+        let lifetimes = Vec::from_iter(lifetimes);
+        // A replacement can start before the failure of its predecessor has been detected.
+        let least_overlap = self.core.config.engine.silent_after * 3;
+        let count_running = |at: Duration| {
+            lifetimes.iter().filter(|life| life.start <= at && at + least_overlap <= life.end).count()
+        };
+        lifetimes.iter().map(|life| count_running(life.start).max(1)).max().unwrap_or(0)
+    }
+
+    pub(super) fn update_size(&mut self, change: &MemberChange) {
         if self.core.minority_rule != MinorityRule::StopIfLost || change.member.kind != self.core.kind {
             return;
         }
-        let departed = self.minority.departed;
-        self.minority.departed = match change.kind {
-            // A deployment may start the successor first, and the departure then leaves no vacancy.
-            ChangeKind::Left => {
-                let expected = self.core.config.engine.expect;
-                (departed + 1).min(expected - self.count_own_kind(expected))
-            }
-            ChangeKind::Joined => departed.saturating_sub(1),
-            _ => departed,
-        };
+        let size = self.minority.size.saturating_sub(usize::from(change.kind == ChangeKind::Left));
+        // A deployment may start the successor first, and the departure then leaves no vacancy.
+        self.minority.size = size.max(self.count_own_kind(self.core.config.engine.expect));
     }
 
     /// Stops a node that has been without a majority for too long. Called about once per second.
     pub(super) fn stop_in_minority(&mut self, now: Instant) {
-        let Some(majority) = self.required_members() else { return };
+        let majority = self.required_members();
         let members = self.count_own_kind(majority);
-        if members == majority {
-            self.minority.since = None;
-            return self.engine.admit_joiners(true);
+        let is_in_minority = members < majority;
+        if self.core.minority_rule == MinorityRule::StopIfLost {
+            self.core.condition.set_in_minority(is_in_minority);
+        }
+        if !is_in_minority {
+            if self.minority.since.take().is_some() {
+                self.engine.admit_joiners(true);
+            }
+            return;
         }
         let core = &self.core;
         let since = *self.minority.since.get_or_insert(now);
@@ -62,22 +96,12 @@ impl Driver {
         }
     }
 
-    /// Returns how many members of its kind this node needs, or `None` if it never stops without them.
-    fn required_members(&mut self) -> Option<usize> {
-        let expected = self.core.config.engine.expect;
-        let majority = expected / 2 + 1;
+    /// Returns how many members of its kind this node needs, itself included.
+    fn required_members(&self) -> usize {
         match self.core.minority_rule {
-            MinorityRule::Continue => None,
-            MinorityRule::Stop => Some(majority),
-            MinorityRule::StopIfLost => {
-                // Failed members count. A process that a node of another kind has admitted on the minority
-                // side knows of the majority only as those, and would otherwise run for the whole partition.
-                let known = self.engine.known().filter(|known| !known.has_left());
-                let peers = known.filter(|known| known.claim.kind == self.core.kind);
-                let minority = &mut self.minority;
-                minority.has_had_majority = minority.has_had_majority || peers.count() + 1 >= majority;
-                minority.has_had_majority.then(|| (expected - minority.departed) / 2 + 1)
-            }
+            MinorityRule::Stop => self.core.config.engine.expect / 2 + 1,
+            MinorityRule::StopIfLost if self.minority.size >= LEAST_SIZE => self.minority.size / 2 + 1,
+            MinorityRule::StopIfLost | MinorityRule::Continue => 0,
         }
     }
 

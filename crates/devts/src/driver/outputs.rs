@@ -60,7 +60,7 @@ impl Driver {
                         self.review_sibling(&change.member);
                     }
                     self.note_reunion(now, &change);
-                    self.count_departures(&change);
+                    self.update_size(&change);
                     self.member_changed(now, &change);
                 }
                 Output::ClusterRecord => self.record.needs_review = true,
@@ -218,6 +218,7 @@ impl Driver {
         self.awaits_dial_back = true;
         self.name_watcher.start(&self.core);
         self.note_origins(now);
+        self.note_size_at_join(now);
         let join = Box::new(self.join_point(now));
         self.items.push_back(Item::Joined { life, donors, join });
         self.items.extend(self.duplicate_id.take().map(Item::Peer));

@@ -1,16 +1,17 @@
-//! What the driver's watchdog has concluded about this node, for the other tasks to read.
+//! What the driver has concluded about this node, for the other tasks to read.
 
 use super::{Core, NotReadyReason};
 use crate::sync::lock;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
-/// Only the watchdog changes it.
+/// Only the driver changes it.
 #[derive(Debug, Default)]
 pub(crate) struct Condition {
     /// Set while the node hangs, and until it has all its duties again.
     objection: Mutex<Option<NotReadyReason>>,
     is_aside: AtomicBool,
+    is_in_minority: AtomicBool,
 }
 
 impl Condition {
@@ -32,6 +33,15 @@ impl Condition {
 
     pub(crate) fn set_aside(&self, is_aside: bool) {
         self.is_aside.store(is_aside, SeqCst);
+    }
+
+    /// Returns whether the node is about to stop, because its state could diverge from that of the majority.
+    pub(crate) fn is_in_minority(&self) -> bool {
+        self.is_in_minority.load(SeqCst)
+    }
+
+    pub(crate) fn set_in_minority(&self, is_in_minority: bool) {
+        self.is_in_minority.store(is_in_minority, SeqCst);
     }
 }
 

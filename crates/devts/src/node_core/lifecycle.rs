@@ -138,6 +138,9 @@ impl Core {
         if let Some(objection) = self.founding_objection() {
             return Some(objection);
         }
+        if self.condition.is_in_minority() {
+            return Some(NotReadyReason::cannot_serve("it cannot reach a majority of its replicas"));
+        }
         if self.catch_up.is_unready() {
             return Some(NotReadyReason::cannot_serve(
                 "it is catching up on the events that it missed while it was cut off",

@@ -337,9 +337,10 @@ impl<N: Node> Builder<N> {
     /// [`data`](Builder::data) and without a `merge` hook, of which three or more are expected. It stops as
     /// with [`OnMinority::Stop`], with these exceptions:
     ///
-    /// - Members that have left gracefully are no longer expected.
-    /// - It keeps running if its kind has never had a majority, or if it may
-    ///   [start alone](Builder::start_alone).
+    /// - The majority is that of the nodes of its kind that have run together, up to the expected number, and
+    ///   without those that have left gracefully. With fewer than three of them, it keeps running.
+    /// - It keeps running if it may [start alone](Builder::start_alone).
+    /// - It fails [`Process::can_serve`](crate::Process::can_serve) as soon as it is in a minority.
     pub fn on_minority(mut self, what: OnMinority) -> Self {
         self.options.on_minority = Some(what);
         self

@@ -3,8 +3,8 @@
 use crate::common::bookkeeping::{Ledger, SEEDS, Scanned};
 use crate::common::workers::worker;
 use devts::settings::OnMinority;
-use devts::sim::{Fault, MachineId, SimCluster, World};
-use devts::{Builder, Bytes, Config, Node};
+use devts::sim::{Fault, MachineId, Shared, SimCluster, World};
+use devts::{Builder, Bytes, Config, Node, Process};
 use devts_fixtures::{Operate, SECOND, with_world};
 use std::collections::BTreeSet;
 
@@ -142,8 +142,95 @@ fn node_that_restarts_on_the_minority_side_stops_again() {
         });
         let _worker = worker(world).await;
         cluster.start_together(0..3, 30 * SECOND).await;
+        world.sleep(10 * SECOND).await;
         cluster.apply(&Fault::partition([MachineId(0), MachineId(1)], [MachineId(2), MachineId(3)])).unwrap();
         world.sleep(120 * SECOND).await;
         assert!(cluster.counts().starts >= 5, "{} starts", cluster.counts().starts);
+    });
+}
+
+/// Starts nodes that join through a worker, which remembers their failures. Also returns the latest process
+/// of the last node.
+async fn beside_a_worker(world: &World, len: usize) -> (SimCluster<Index>, Shared<Option<Process>>) {
+    let latest = Shared::default();
+    let started = latest.clone();
+    let cluster = SimCluster::new(world, len, move |place| {
+        let process = Process::new("worker:4000").with_runtime(place.runtime());
+        if place.node() == len - 1 {
+            started.set(Some(process.clone()));
+        }
+        process.join(Index::default()).expect(3).bootstrap(true).data("data")
+    });
+    cluster.real_ids();
+    std::mem::forget(worker(world).await); // it runs until the world ends
+    cluster.start_together(0..len, 30 * SECOND).await;
+    world.sleep(60 * SECOND).await;
+    (cluster, latest)
+}
+
+async fn assert_keeps_running(cluster: &SimCluster<Index>, node: usize) {
+    let starts = cluster.counts().starts;
+    cluster.world().sleep(90 * SECOND).await;
+    assert_eq!(cluster.counts().starts, starts);
+    assert!(cluster.node(node).is_some());
+}
+
+#[test]
+fn only_node_of_its_kind_keeps_running_after_it_has_been_replaced() {
+    with_world(1, async |world| {
+        let (cluster, _) = beside_a_worker(world, 1).await;
+        for _ in 0..3 {
+            cluster.replace(0).unwrap();
+            assert_keeps_running(&cluster, 0).await;
+        }
+        cluster.handle(0).stop().await.unwrap();
+        cluster.start_and_wait(0, 10 * SECOND).await;
+        assert_keeps_running(&cluster, 0).await;
+    });
+}
+
+#[test]
+fn one_of_two_nodes_keeps_running_although_more_are_expected() {
+    for is_graceful in [true, false] {
+        with_world(1, async |world| {
+            let (cluster, _) = beside_a_worker(world, 2).await;
+            match is_graceful {
+                true => cluster.handle(1).stop().await.unwrap(),
+                false => cluster.apply(&Fault::power_off(MachineId(1))).unwrap(),
+            }
+            assert_keeps_running(&cluster, 0).await;
+        });
+    }
+}
+
+#[test]
+fn graceful_departures_still_count_after_a_restart() {
+    with_world(1, async |world| {
+        let (cluster, _) = beside_a_worker(world, 3).await;
+        cluster.handle(0).stop().await.unwrap();
+        cluster.handle(2).stop().await.unwrap();
+        cluster.start_and_wait(2, 10 * SECOND).await;
+        world.sleep(5 * SECOND).await;
+        cluster.handle(1).stop().await.unwrap();
+        assert_keeps_running(&cluster, 2).await;
+    });
+}
+
+#[test]
+fn node_that_restarts_on_the_minority_side_does_not_serve() {
+    with_world(1, async |world| {
+        let (cluster, latest) = beside_a_worker(world, 3).await;
+        let can_serve = || latest.get().is_some_and(|process| process.can_serve().is_ok());
+        assert!(can_serve());
+        cluster.apply(&Fault::partition([MachineId(0), MachineId(1)], [MachineId(2), MachineId(3)])).unwrap();
+        world.sleep(10 * SECOND).await;
+        for _ in 0..600 {
+            assert!(!can_serve());
+            world.sleep(SECOND / 10).await;
+        }
+        assert!(cluster.counts().starts >= 5, "{} starts", cluster.counts().starts);
+        cluster.apply(&Fault::Heal).unwrap();
+        world.sleep(60 * SECOND).await;
+        assert!(can_serve());
     });
 }
