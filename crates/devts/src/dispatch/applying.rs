@@ -38,7 +38,7 @@ impl Dispatch {
 
     pub(super) async fn apply_state(&mut self, merging: bool, state: Bytes) -> Outcome {
         self.backups.has_earlier_data = true;
-        self.persistence.forget_encoding();
+        self.note_applied_state(state.len());
         if let Some(decode) = self.node.decoder(merging) {
             // Boxed, so that this rare path does not enlarge the future of every item.
             return Box::pin(self.apply_in_steps(merging, decode, state)).await;

@@ -51,6 +51,11 @@ impl Dispatch {
     }
 }
 
+/// Returns whether an encoded state consists of zeros and empty collections.
+pub(super) fn is_all_zeros(state: &[u8]) -> bool {
+    state.iter().all(|byte| *byte == 0)
+}
+
 /// Encodes a snapshot on another thread, and passes the result to `finish` on that thread.
 ///
 /// It uses the disk threads, because a checkpoint must not queue behind the user's blocking work. A panic

@@ -10,6 +10,7 @@ mod applying;
 mod backup;
 mod built_in;
 mod confirmations;
+mod direct_changes;
 mod encoding;
 mod event_types;
 mod holding;
@@ -82,6 +83,7 @@ pub(crate) struct Dispatch {
     unreadable: Unreadable,
     trace_contexts: TraceContexts,
     persistence: Persistence,
+    direct_changes: direct_changes::DirectChanges,
     /// Must be the last field, so that the exit is reported only after all other fields are dropped.
     _end: ReportEnd,
 }
@@ -120,6 +122,7 @@ impl Dispatch {
             unreadable: Unreadable::default(),
             trace_contexts: TraceContexts::new(),
             persistence: Persistence::default(),
+            direct_changes: direct_changes::DirectChanges::default(),
             _end: ReportEnd(core.clone()),
             core,
         }
@@ -176,7 +179,7 @@ impl Dispatch {
             Item::CheckUnread => self.check_unread(),
             Item::Generation { of, generation } => self.learn_generation(of, generation),
             Item::Lineages { of, lineages } => self.learn_lineages(of, lineages),
-            Item::CheckLineages => self.check_lineages(),
+            Item::CheckLineages => Box::pin(self.check_lineages()).await,
             Item::Backup => Box::pin(self.serve_backup_request()).await,
             Item::OwnTypes(entries) => self.learn_own_types(entries),
             Item::Events { origin, first, count, events, via } => {
@@ -263,6 +266,8 @@ impl Dispatch {
         let me = self.life.unwrap_or(Life { node: self.core.node, boot: 0 });
         *self.node.turn() = Turn::new(from.unwrap_or(me));
         self.persistence.may_change = true;
+        // What the `joined` hook imports is a part of the initial state.
+        self.direct_changes.has_unchecked_turn |= self.joined;
         self.core.turn_counter.beat();
         self.core.turn_counter.set(Some(name.into()));
         let mark = TurnMarker::new(&self.core);

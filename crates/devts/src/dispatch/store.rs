@@ -24,11 +24,16 @@ use std::time::Duration;
 /// How long to wait before persisting a small state that a call, closure or hook may have changed.
 const STORE_AFTER: Duration = Duration::from_secs(1);
 /// The size limit of a small state, in bytes. A larger state is persisted only by checkpoints.
-const SMALL_STATE: usize = 1 << 20;
-/// The same delay for a large state, and the minimum interval between the checkpoints that its changes cause.
+pub(super) const SMALL_STATE: usize = 1 << 20;
+/// Replaces [`STORE_AFTER`] for a large state. It is also the minimum interval between the checkpoints that
+/// its changes cause.
 const LARGE_STORE_AFTER: Duration = Duration::from_secs(60);
 /// Limits those checkpoints further, in bytes per second.
 const LARGE_RATE: u64 = 256 << 10;
+/// Replaces [`LARGE_RATE`] if no comparison can tell reads from changes, because most such checkpoints are
+/// needless. It delays a checkpoint by at most [`MAX_UNPROVEN_PAUSE`].
+const UNPROVEN_RATE: u64 = 32 << 10;
+const MAX_UNPROVEN_PAUSE: Duration = Duration::from_mins(30);
 /// Limits the overhead: persisting the state and checking it for changes may each take at most `1 / SHARE` of
 /// the elapsed time.
 const SHARE: u32 = 50;
@@ -84,10 +89,20 @@ impl Persistence {
         }
     }
 
-    /// Notes that something other than a call, closure or hook changes the state.
-    pub(super) fn forget_encoding(&mut self) {
-        self.compared = None;
-        self.unpersisted = self.unpersisted.min(Unpersisted::Unknown);
+    /// Returns whether the state was large when it was last measured.
+    pub(super) fn is_large(&self) -> bool {
+        self.len > SMALL_STATE
+    }
+
+    /// Returns the minimum interval between the checkpoints that calls, closures and hooks cause.
+    fn large_pause(&self) -> Duration {
+        let at_rate = |rate: u64| Duration::from_secs(self.len as u64 / rate);
+        let pause = at_rate(LARGE_RATE).max(LARGE_STORE_AFTER);
+        if self.compared.is_some() || self.unpersisted == Unpersisted::Changes {
+            pause
+        } else {
+            pause.max(at_rate(UNPROVEN_RATE).min(MAX_UNPROVEN_PAUSE))
+        }
     }
 
     /// Returns the earliest time at which the state may be persisted.
@@ -125,6 +140,23 @@ impl Dispatch {
         }
         self.core.log.iter().for_each(|log| log.hold(handles));
         self.persistence.may_change |= is_call; // hooks and closures set this in `turn`
+        self.direct_changes.has_unchecked_turn |= is_call;
+        if handles != TurnKind::Other {
+            self.direct_changes.forget_checksum();
+        }
+    }
+
+    /// Notes that a snapshot of `len` bytes is about to be restored or merged.
+    pub(super) fn note_applied_state(&mut self, len: usize) {
+        self.direct_changes.forget_checksum();
+        let persistence = &mut self.persistence;
+        persistence.compared = None;
+        persistence.unpersisted = persistence.unpersisted.min(Unpersisted::Unknown);
+        // Turns are compared only if the state is known to be small, and those right after a start need that
+        // too.
+        if persistence.len == 0 && len <= SMALL_STATE && !self.hooks.encodes_in_background {
+            persistence.len = len;
+        }
     }
 
     /// Encodes the state to detect a change, if it is small and the time budget allows.
@@ -136,10 +168,13 @@ impl Dispatch {
         }
     }
 
-    /// Finds out now whether the last calls, closures or hooks have changed the state, if that can be known.
+    /// Checks the calls, closures and hooks that have not been checked yet.
     pub(super) fn detect_changes(&mut self) {
-        if self.core.log.is_some() && self.persistence.may_change && self.persistence.compared.is_some() {
+        if self.direct_changes.has_unchecked_turn && self.persistence.compared.is_some() {
             self.take_state(false);
+        }
+        if self.direct_changes.has_unchecked_turn {
+            self.check_direct_changes(None);
         }
     }
 
@@ -163,7 +198,7 @@ impl Dispatch {
 
     /// Schedules a check for changes that replay cannot reproduce.
     fn plan_store(&mut self) {
-        let after = if self.persistence.len > SMALL_STATE { LARGE_STORE_AFTER } else { STORE_AFTER };
+        let after = if self.persistence.is_large() { LARGE_STORE_AFTER } else { STORE_AFTER };
         self.plan_store_after(after.max(self.persistence.encoding_time * SHARE));
     }
 
@@ -189,7 +224,7 @@ impl Dispatch {
             let Some(len) = log.checkpoint_len() else { return self.plan_store() };
             self.persistence.len = len;
         }
-        if self.persistence.len > SMALL_STATE {
+        if self.persistence.is_large() {
             return self.store_large_changes();
         }
         if !self.persistence.may_change && self.scheduler.now() < self.persistence.due() {
@@ -221,7 +256,7 @@ impl Dispatch {
     /// Takes a checkpoint of a large state that may have changed, after a pause in proportion to its size.
     fn store_large_changes(&mut self) {
         let now = self.scheduler.now();
-        let pause = Duration::from_secs(self.persistence.len as u64 / LARGE_RATE).max(LARGE_STORE_AFTER);
+        let pause = self.persistence.large_pause();
         // A state that this process has only read from its disk counts as just written.
         let due = *self.persistence.stored.get_or_insert(now) + pause;
         if now < due {
@@ -230,22 +265,27 @@ impl Dispatch {
         // Without events since the last encoding, a comparison can prove that all calls were reads.
         let may_be_unchanged =
             self.persistence.compared.is_some() && self.persistence.unpersisted == Unpersisted::Nothing;
-        if may_be_unchanged && !self.hooks.encodes_in_background {
-            self.take_state(false);
-            if self.persistence.unpersisted == Unpersisted::Nothing {
-                return;
-            }
+        if !may_be_unchanged || self.hooks.encodes_in_background {
+            return self.checkpoint();
         }
-        self.checkpoint();
+        let Some(state) = self.take_state(false) else { return };
+        if self.persistence.unpersisted != Unpersisted::Nothing && self.claim_checkpoint() {
+            // No turn has run since the encoding, so the checkpoint can reuse it.
+            let event_set = self.applied_events(true);
+            self.store(StoredState { event_set, ..state }, true);
+        }
     }
 
-    /// Takes a checkpoint. If the previous checkpoint is still being written, the new one is deferred,
-    /// because checkpoints would otherwise pile up on a slow disk.
+    /// Returns whether a checkpoint may start now. If the previous one is still being written, the new one is
+    /// deferred, because checkpoints would otherwise pile up on a slow disk.
+    fn claim_checkpoint(&self) -> bool {
+        let Some(log) = &self.core.log else { return false };
+        self.ended.is_none() && (self.stop_progress.has_begun() || !log.defer_checkpoint())
+    }
+
+    /// Takes a checkpoint, now or after the one that is being written.
     pub(super) fn checkpoint(&mut self) {
-        let Some(log) = self.core.log.clone() else { return };
-        if self.ended.is_some() || (!self.stop_progress.has_begun() && log.defer_checkpoint()) {
-            return;
-        }
+        let Some(log) = self.core.log.clone().filter(|_| self.claim_checkpoint()) else { return };
         // The stop timeout is extended for the size of the final checkpoint. If changes depend on that
         // checkpoint, its size has to be known before dispatch exits.
         let needs_size = self.stop_progress.has_begun() && !self.core.event_sourced.load(Relaxed);
@@ -257,6 +297,7 @@ impl Dispatch {
     }
 
     fn checkpoint_in_background(&mut self, log: Arc<Log>) {
+        self.check_direct_changes(None);
         let event_set = self.applied_events(true);
         let frozen = match self.take_snapshot(Ok) {
             Ok(frozen) => frozen,
@@ -313,9 +354,9 @@ impl Dispatch {
         let (state, schema) = encoded.inspect_err(|why| self.report_failure(why, is_checkpoint)).ok()?;
         self.persistence.len = state.len();
         self.persistence.compare(&state);
-        // Only a state that cannot be merged ever gives up its lineage.
-        if self.persistence.unpersisted == Unpersisted::Changes && !self.hooks.merge {
-            self.event_set.note_change_without_event();
+        self.check_direct_changes(self.persistence.compared);
+        // The set was taken before this check.
+        if self.event_set.may_have_changes_without_events() {
             event_set.note_change_without_event();
         }
         Some(StoredState { event_set, types: TypeTables::new(), schema, bytes: state.into() })

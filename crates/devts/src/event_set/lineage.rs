@@ -14,8 +14,11 @@ use devts_proto::Life;
 /// The node id of a lineage's marker consists of this prefix and of the lineage's tag.
 const PREFIX: u64 = u64::from_be_bytes(*b"\xffline\0\0\0");
 const TAG_MASK: u64 = 0xff_ffff;
-/// The node id of the marker for [`EventSet::has_changes_without_events`].
+/// The node id of the marker for [`EventSet::may_have_changes_without_events`].
 const CHANGED: u64 = u64::from_be_bytes(*b"\xffchanged");
+/// The node id of a marker for [`EventSet::initial_checksums`] consists of this prefix and of the checksum.
+const INITIAL: u64 = u64::from_be_bytes(*b"\xffini\0\0\0\0");
+const CHECKSUM_MASK: u64 = 0xffff_ffff;
 
 /// Identifies one empty start. An older lineage is less than a younger one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,7 +30,7 @@ pub(crate) struct Lineage {
 }
 
 impl Lineage {
-    const UNMARKED: Lineage = Lineage { founded: 0, tag: 0 };
+    pub(crate) const UNMARKED: Lineage = Lineage { founded: 0, tag: 0 };
 
     pub(crate) fn founded_by(founder: Life) -> Lineage {
         let hash = crc32c::crc32c(&founder.node.get().to_le_bytes());
@@ -38,11 +41,12 @@ impl Lineage {
         let id = origin.node.get();
         (id & !TAG_MASK == PREFIX).then_some(Lineage { founded: origin.boot, tag: id & TAG_MASK })
     }
+}
 
-    /// Returns whether `origin` is one of this module's markers.
-    pub(crate) fn is_marker(origin: Life) -> bool {
-        Lineage::from_marker(origin).is_some() || origin.node.get() == CHANGED
-    }
+/// Returns whether `origin` is a marker that names a lineage, or describes what its state contains.
+pub(crate) fn describes_lineage(origin: Life) -> bool {
+    let id = origin.node.get();
+    Lineage::from_marker(origin).is_some() || id == CHANGED || id & !CHECKSUM_MASK == INITIAL
 }
 
 impl EventSet {
@@ -66,17 +70,37 @@ impl EventSet {
         }
     }
 
-    /// Returns whether the state is known to have changes that no event has made, so that no state of another
-    /// lineage can contain them.
-    pub(crate) fn has_changes_without_events(&self) -> bool {
+    /// Removes the lineages, and all that is known about their states.
+    pub(crate) fn clear_lineages(&mut self) {
+        self.listed.retain(|origin, _| !describes_lineage(*origin));
+    }
+
+    /// Returns the checksums of the states with which the lineages have started, after the `joined` hook.
+    /// States that consist of zeros and empty collections are not listed.
+    pub(crate) fn initial_checksums(&self) -> Vec<u32> {
+        let markers = self.listed.range(marker(INITIAL, 0)..=marker(INITIAL | CHECKSUM_MASK, u64::MAX));
+        markers.map(|(origin, _)| origin.node.get() as u32).collect()
+    }
+
+    pub(crate) fn note_initial_checksum(&mut self, checksum: u32) {
+        self.add_description(INITIAL | u64::from(checksum));
+    }
+
+    /// Returns whether the state may have changes that no event has made, which no state of another lineage
+    /// can contain.
+    pub(crate) fn may_have_changes_without_events(&self) -> bool {
         self.listed.range(marker(CHANGED, 0)..=marker(CHANGED, u64::MAX)).next().is_some()
     }
 
     pub(crate) fn note_change_without_event(&mut self) {
+        self.add_description(CHANGED);
+    }
+
+    fn add_description(&mut self, node: u64) {
         let oldest = self.lineages()[0];
-        // No lineage is older than the unmarked one, so it is never given up anyway.
+        // No lineage is older than the unmarked one, so it is given up only while its state is empty.
         if oldest != Lineage::UNMARKED {
-            self.listed.insert(marker(CHANGED, oldest.founded), 0);
+            self.listed.insert(marker(node, oldest.founded), 0);
         }
     }
 }
@@ -94,8 +118,9 @@ mod tests {
     /// All future releases must be able to read these origins.
     #[test]
     fn markers_are_stable() {
-        let sample: [(Life, u64); 3] = [
+        let sample: [(Life, u64); 4] = [
             (marker(0xff63_6861_6e67_6564, 1_800_000_000_000_000), 0),
+            (marker(0xff69_6e69_89ab_cdef, 1_800_000_000_000_000), 0),
             (marker(0xff6c_696e_6500_0000, 0), 0),
             (marker(0xff6c_696e_6512_3456, 1_800_000_000_000_000), 0),
         ];
@@ -103,10 +128,12 @@ mod tests {
         let mut written = EventSet::default();
         written.add_lineages(&[lineage]);
         written.note_change_without_event();
+        written.note_initial_checksum(0x89ab_cdef);
         written.merge(EventSet::default());
         assert_eq!(written.listed, sample.into());
         assert_eq!(written.lineages(), [Lineage::UNMARKED, lineage]);
-        assert!(written.has_changes_without_events());
+        assert!(written.may_have_changes_without_events());
+        assert_eq!(written.initial_checksums(), [0x89ab_cdef]);
         assert_eq!(written.origins().count(), 0);
     }
 

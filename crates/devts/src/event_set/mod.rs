@@ -11,7 +11,7 @@ mod lineage;
 pub use gaps::Gap;
 pub(crate) use gaps::Gaps;
 pub use generation::Generation;
-pub(crate) use lineage::Lineage;
+pub(crate) use lineage::{Lineage, describes_lineage};
 
 use bytes::Bytes;
 use devts_proto::claim::Vector;
@@ -22,7 +22,7 @@ use devts_proto::{Life, NodeId};
 /// process. It has a reserved node id and no events. Snapshots and checkpoints carry it like any other
 /// origin.
 pub(crate) fn is_marker(origin: Life) -> bool {
-    Generation::is_marker(origin) || Lineage::is_marker(origin)
+    Generation::is_marker(origin) || describes_lineage(origin)
 }
 
 fn marker(node: u64, boot: u64) -> Life {
@@ -167,7 +167,7 @@ impl EventSet {
         self.listed.keys().for_each(|origin| _ = self.forgotten.remove(*origin)); // no longer forgotten
         self.gaps = gaps;
         for (origin, last) in before {
-            if !self.listed.contains_key(&origin) && !Lineage::is_marker(origin) {
+            if !self.listed.contains_key(&origin) && !describes_lineage(origin) {
                 self.forget(origin, last);
             }
         }
@@ -177,7 +177,7 @@ impl EventSet {
     ///
     /// Our gaps beyond the snapshot's positions are kept, because the donor may not know about them.
     pub(crate) fn replace(&mut self, snapshot: EventSet) {
-        self.listed.retain(|origin, _| !Lineage::is_marker(*origin));
+        self.clear_lineages();
         self.adopt_events(snapshot);
     }
 

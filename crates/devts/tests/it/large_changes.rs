@@ -68,7 +68,7 @@ async fn survives_kills<N: Node + Default>(world: &World) {
         register(&node, first..first + 50).await;
         world.sleep(first as u32 * SECOND).await;
         register(&node, first + 50..first + 100).await;
-        world.sleep(130 * SECOND).await;
+        world.sleep(200 * SECOND).await;
         world.apply(&Fault::kill(machine.id())).unwrap();
         node = start::<N>(&machine).await;
         assert_eq!(node.request(node.id(), Count).await.unwrap(), first + 100);
@@ -111,5 +111,27 @@ fn large_state_is_written_rarely_under_load_and_never_for_reads() {
         }
         let checkpoints = (syncs() - before) / per_checkpoint - 1;
         assert!((4..=5).contains(&checkpoints), "{checkpoints} checkpoints in five minutes");
+    });
+}
+
+#[test]
+fn large_state_whose_reads_cannot_be_told_from_changes_is_written_more_rarely() {
+    with_world(1, async |world| {
+        let machine = world.machine("n1");
+        let node = start::<InBackground>(&machine).await;
+        let syncs = || machine.disk().counts().syncs;
+        register(&node, 0..300).await;
+        world.sleep(600 * SECOND).await;
+
+        let before = syncs();
+        node.request(node.id(), Count).await.unwrap();
+        world.sleep(600 * SECOND).await;
+        let per_checkpoint = syncs() - before;
+        for _ in 0..60 {
+            node.request(node.id(), Count).await.unwrap();
+            world.sleep(10 * SECOND).await;
+        }
+        let checkpoints = (syncs() - before) / per_checkpoint - 1;
+        assert!((3..=4).contains(&checkpoints), "{checkpoints} checkpoints in ten minutes");
     });
 }

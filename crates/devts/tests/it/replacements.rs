@@ -2,7 +2,8 @@
 
 use crate::common::workers::{Worker, worker};
 use devts::sim::{Fault, Machine, World};
-use devts::{Event, Node, NodeHandle};
+use devts::toolkit::backup::{BackupRequest, BackupResponse, Generation, Mode};
+use devts::{Context, Event, Node, NodeHandle};
 use devts_fixtures::{SECOND, with_world};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -24,7 +25,7 @@ trait HasOrders: Node + Default {
 }
 
 macro_rules! ledger {
-    ($node:ident, { $($other_hooks:tt)* }) => {
+    ($node:ident, #[$snapshot:meta], { $($other_hooks:tt)* }) => {
         #[derive(Default)]
         struct $node(Orders);
 
@@ -44,7 +45,7 @@ macro_rules! ledger {
             fn book(&mut self, Book(order): Book) -> bool {
                 self.0.insert(order)
             }
-            #[snapshot]
+            #[$snapshot]
             fn snapshot(&self) -> Orders {
                 self.0.clone()
             }
@@ -57,13 +58,20 @@ macro_rules! ledger {
     };
 }
 
-ledger!(WithMerge, {
+ledger!(WithMerge, #[snapshot], {
     #[merge]
     fn merge(&mut self, orders: Orders) {
         self.0.extend(orders);
     }
 });
-ledger!(WithoutMerge, {});
+ledger!(WithoutMerge, #[snapshot], {});
+ledger!(InBackground, #[snapshot(in_background)], {});
+ledger!(Importing, #[snapshot], {
+    async fn joined(&mut self, _: &mut Context<Self>) -> devts::Result {
+        self.0.extend(1000..1005);
+        Ok(())
+    }
+});
 
 /// How orders reach a ledger.
 #[derive(Clone, Copy, Debug)]
@@ -83,11 +91,15 @@ struct Scene {
 impl Scene {
     /// Lets a ledger store the orders below 100, and switches its machine off.
     async fn after_failure<N: HasOrders>(world: &World, path: Path) -> Scene {
+        Scene::after_failure_with::<N>(world, path, 0..100).await
+    }
+
+    async fn after_failure_with<N: HasOrders>(world: &World, path: Path, orders: Range<u32>) -> Scene {
         let shop = worker(world).await;
         let scene =
             Scene { world: world.clone(), shop, old: world.machine("old"), new: world.machine("new") };
         let ledger = scene.start::<N>(&scene.old, None).await;
-        scene.order(&ledger, path, 0..100).await;
+        scene.order(&ledger, path, orders).await;
         scene.power_off(&scene.old).await;
         scene
     }
@@ -193,5 +205,84 @@ fn unchanged_replacement_without_merge_takes_the_state_of_the_old_disk() {
         scene.order(&replacement, Path::OwnEvents, 100..110).await;
         scene.start::<WithoutMerge>(&scene.old, None).await;
         assert_eq!(scene.stored::<WithoutMerge>().await, [110, 110]);
+    });
+}
+
+#[test]
+fn replacement_keeps_a_large_state_whose_changes_it_could_not_check() {
+    with_world(1, async |world| {
+        let scene = Scene::after_failure::<InBackground>(world, Path::Requests).await;
+        let replacement = scene.start::<InBackground>(&scene.new, None).await;
+        replacement.with(|ledger, _| ledger.0.extend(1 << 30..(1 << 30) + 250_000)).await.unwrap();
+        world.sleep(130 * SECOND).await;
+        scene.start::<InBackground>(&scene.old, None).await;
+        assert_eq!(replacement.with(|ledger, _| ledger.0.len()).await.unwrap(), 250_000);
+    });
+}
+
+#[test]
+fn replacement_keeps_what_its_joined_hook_has_imported() {
+    with_world(1, async |world| {
+        let scene = Scene::after_failure::<WithoutMerge>(world, Path::Requests).await;
+        scene.start::<Importing>(&scene.new, None).await;
+        scene.start::<WithoutMerge>(&scene.old, None).await;
+        assert_eq!(scene.stored::<WithoutMerge>().await, [100, 5]);
+    });
+}
+
+#[test]
+fn replacement_gives_way_if_the_old_disk_has_started_with_the_same_import() {
+    with_world(1, async |world| {
+        let scene = Scene::after_failure::<Importing>(world, Path::Requests).await;
+        scene.start::<Importing>(&scene.new, None).await;
+        scene.start::<Importing>(&scene.old, None).await;
+        assert_eq!(scene.stored::<Importing>().await, [105, 105]);
+    });
+}
+
+fn after_return_of_unchanged_disk<N: HasOrders>(path: Path, orders: Range<u32>) -> [usize; 2] {
+    with_world(1, async |world| {
+        let scene = Scene::after_failure_with::<N>(world, path, 0..0).await;
+        let replacement = scene.start::<N>(&scene.new, None).await;
+        scene.order(&replacement, path, orders).await;
+        scene.start::<N>(&scene.old, None).await;
+        scene.stored::<N>().await
+    })
+}
+
+#[test]
+fn unchanged_old_disk_takes_the_state_of_its_replacement() {
+    for path in [Path::ShopEvents, Path::OwnEvents, Path::Requests] {
+        assert_eq!(after_return_of_unchanged_disk::<WithoutMerge>(path, 0..10), [10, 10], "{path:?}");
+        assert_eq!(after_return_of_unchanged_disk::<Importing>(path, 0..10), [15, 15], "{path:?}");
+    }
+}
+
+async fn backup_request<N: Node>(ledger: &NodeHandle<N>, request: BackupRequest) -> BackupResponse {
+    ledger.request(ledger.id(), request).await.unwrap()
+}
+
+#[test]
+fn old_disk_keeps_what_is_missing_from_the_backup_on_its_replacement() {
+    with_world(1, async |world| {
+        let scene = Scene::after_failure::<WithMerge>(world, Path::Requests).await;
+        let old = scene.start::<WithMerge>(&scene.old, None).await;
+        let saved = backup_request(&old, BackupRequest::Save { after: Vec::new() }).await;
+        let BackupResponse::Transfer { transfer, .. } = saved else { panic!("{saved:?}") };
+        let read = backup_request(&old, BackupRequest::Read { transfer, offset: 0 }).await;
+        let BackupResponse::Piece(piece) = read else { panic!("{read:?}") };
+        scene.order(&old, Path::Requests, 100..150).await;
+        scene.power_off(&scene.old).await;
+
+        let replacement = scene.start::<WithMerge>(&scene.new, None).await;
+        let created = backup_request(&replacement, BackupRequest::Create).await;
+        let BackupResponse::Transfer { transfer, .. } = created else { panic!("{created:?}") };
+        backup_request(&replacement, BackupRequest::Write { transfer, piece }).await;
+        let generation = Generation::default();
+        let install = BackupRequest::Install { transfer, mode: Mode::Keep, after: Vec::new(), generation };
+        backup_request(&replacement, install).await;
+        assert_eq!(replacement.with(|ledger, _| ledger.0.len()).await.unwrap(), 100);
+        scene.start::<WithMerge>(&scene.old, None).await;
+        assert_eq!(scene.stored::<WithMerge>().await, [150, 150]);
     });
 }

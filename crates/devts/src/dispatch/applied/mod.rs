@@ -65,6 +65,10 @@ impl AppliedEvents {
         self.set.note_change_without_event();
     }
 
+    pub(super) fn note_initial_checksum(&mut self, checksum: u32) {
+        self.set.note_initial_checksum(checksum);
+    }
+
     /// Returns the position of `origin`. If it had been forgotten as departed, it is tracked again.
     #[inline]
     pub(super) fn track(&mut self, origin: Life) -> u64 {
@@ -131,8 +135,9 @@ impl AppliedEvents {
         me.iter().for_each(|me| snapshot.gaps.forget(*me)); // we always have our own events
         self.skip_contained(core, me, &snapshot);
         let generation = self.set.generation_after_merge(&snapshot);
-        if !std::mem::replace(&mut self.has_lineage, true) {
+        if !self.has_lineage {
             self.set.add_lineages(&snapshot.lineages());
+            self.has_lineage = true;
         }
         let gaps = self.set.merge(snapshot);
         generation.into_iter().for_each(|generation| self.set.raise_generation(generation));
@@ -157,9 +162,14 @@ impl AppliedEvents {
         forgotten.iter().for_each(|origin| self.set.forget(*origin, 0));
     }
 
-    /// Adds the events of a backup, because a replica that returns with an old disk resends them. With the
-    /// backup's lineages, that replica can also take this state.
-    pub(super) fn add_saved_events(&mut self, me: Option<Life>, mut saved: EventSet) {
+    /// Adds the events of a backup, because a replica that returns with an old disk resends them.
+    ///
+    /// With `adopts_lineages`, that replica restores this state. Otherwise it has to merge it.
+    pub(super) fn add_saved_events(&mut self, me: Option<Life>, mut saved: EventSet, adopts_lineages: bool) {
+        if !adopts_lineages {
+            saved.clear_lineages();
+            saved.add_lineages(&self.set.lineages());
+        }
         saved.listed.retain(|origin, _| Some(*origin) != me);
         let is_untracked = |origin: &Life| !self.set.listed.contains_key(origin);
         let untracked: Vec<Life> = saved.listed.keys().copied().filter(is_untracked).collect();

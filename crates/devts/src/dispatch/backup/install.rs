@@ -4,7 +4,7 @@ use super::Served;
 use crate::api::state_hooks::Snapshot;
 use crate::api::state_type::Fields;
 use crate::dispatch::Dispatch;
-use crate::dispatch::encoding::encode_in_background;
+use crate::dispatch::encoding::{encode_in_background, is_all_zeros};
 use crate::dispatch::unread::Incoming;
 use crate::message::backup::{BackupResponse, Mode, Report, SavedState};
 use crate::node_core::turn::{TurnMarker, guard};
@@ -27,7 +27,12 @@ impl Dispatch {
             // The first checkpoint reports a hook that fails.
             let encoded =
                 guard(TurnMarker::new(&self.core), || self.node.snapshot().and_then(Snapshot::encode));
-            self.backups.initial = encoded.ok().and_then(Result::ok).map(|(state, _)| digest(&state));
+            let Ok(Ok((state, _))) = encoded else { return };
+            let (len, checksum) = digest(&state);
+            self.backups.initial = Some((len, checksum));
+            if !self.hooks.merge && !is_all_zeros(&state) {
+                self.event_set.note_initial_checksum(checksum);
+            }
         }
     }
 
@@ -41,7 +46,7 @@ impl Dispatch {
         let snapshot = self.run_snapshot_hook(Ok)?;
         encode_in_background(&self.core, snapshot, move |(state, _)| match initial {
             Some(initial) => initial == digest(&state),
-            None => state.iter().all(|byte| *byte == 0),
+            None => is_all_zeros(&state),
         })
         .await
     }
@@ -87,7 +92,11 @@ impl Dispatch {
         let result = self.apply_incoming(merging, incoming).await;
         self.finish_turn(result).ok_or("its hook has panicked")?.map_err(|error| error.line())?;
 
-        self.event_set.add_saved_events(self.life, saved.events());
+        // A backup is missing the later changes of its lineages, and no event shows those that calls have made.
+        // So an old disk must merge this state, unless it cannot or is to be discarded.
+        let adopts_lineages = mode == Mode::Replace || !self.hooks.merge;
+        self.event_set.add_saved_events(self.life, saved.events(), adopts_lineages);
+        self.note_change_without_event();
         self.event_set.start_generation(&self.core, mode == Mode::Keep);
         self.core.log.iter().for_each(|log| log.applied_snapshot(len));
         self.read_kept().await;

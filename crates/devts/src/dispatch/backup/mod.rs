@@ -9,7 +9,7 @@ mod transfers;
 use super::Dispatch;
 use super::encoding::encode_in_background;
 use crate::api::reply::Replier;
-use crate::event_set::{EventSet, Gap, Lineage};
+use crate::event_set::{EventSet, Gap, describes_lineage};
 use crate::message::backup::{BackupRequest, BackupResponse, Position, Report, SavedState};
 use crate::message::event;
 use crate::queues::command::Command;
@@ -132,7 +132,7 @@ impl Dispatch {
         }
         let EventSet { listed, gaps, .. } = events;
         let origins = self.event_set.forgotten.in_order().chain(listed);
-        let saved = origins.filter(|(origin, last)| *last > 0 || Lineage::is_marker(*origin));
+        let saved = origins.filter(|(origin, last)| *last > 0 || describes_lineage(*origin));
         let positions = saved.map(|(origin, last)| Position::new(origin, last)).collect();
         // Kept events and states are a part of the backup.
         let missing_events = self.event_set.gaps.count().saturating_add(self.unread.uncovered().count());

@@ -131,6 +131,10 @@ impl Candidates {
         self.mismatches.insert(life, why);
     }
 
+    pub(super) fn is_mismatched(&self, life: Life) -> bool {
+        self.mismatches.contains_key(&life)
+    }
+
     pub(super) fn clear_mismatch(&mut self, life: Life) {
         self.mismatches.remove(&life);
     }

@@ -86,8 +86,8 @@ impl Dispatch {
     /// 2. **Useful**: it contains an event that this node cannot get through normal replication. Being ahead
     ///    is not enough, because the events in flight will arrive anyway and should run their handlers.
     ///
-    /// A snapshot is also useful if this node wants one of its [lineages](super::lineages). Whether it may
-    /// replace this node's lineages has been checked before.
+    /// A snapshot is also useful if it `has_wanted_lineage`. Whether it may replace this node's
+    /// [lineages](super::lineages) has been checked before.
     ///
     /// In both conditions, an event that a state has left `unread` counts for less than a complete one.
     ///
@@ -101,7 +101,7 @@ impl Dispatch {
     ///
     /// If a snapshot has already been restored during the current join or gap repair,
     /// [`Self::improves_on_restored`] decides instead.
-    pub(super) fn is_better(&self, snapshot: &EventSet, unread: &Unread) -> bool {
+    pub(super) fn is_better(&self, snapshot: &EventSet, unread: &Unread, has_wanted_lineage: bool) -> bool {
         let local = self.local_events();
         let can_merge = self.hooks.merge;
         if !unread.is_empty() && self.unread.would_lose(&local.ranges(), unread, can_merge) {
@@ -113,7 +113,7 @@ impl Dispatch {
         let is_safe = !snapshot.is_missing_any_of(&local);
         let is_useful = local.is_missing_any_of(&self.without_events_in_flight(snapshot, &local))
             || self.may_be_repaired_by(unread)
-            || self.wants_any_of(&snapshot.lineages());
+            || has_wanted_lineage;
         is_safe && is_useful
     }
 

@@ -1,6 +1,7 @@
 //! Restores, merges or declines the snapshot that a donor has sent.
 
 use super::generations::Verdict;
+use super::lineages::LineageVerdict;
 use super::search::{Purpose, Search};
 use crate::api::state_type::Fields;
 use crate::diagnostics::names::Names;
@@ -52,13 +53,23 @@ impl Dispatch {
         // This may lower the snapshot's version vector, so it has to precede the comparison.
         let endangered = self.spare_queued_events(&mut snapshot);
         let verdict = self.judge_generation(&snapshot, &unread, merging);
+        if verdict == Verdict::Decline {
+            return self.advance().await;
+        }
         // Only the restore of a backup may discard a lineage that no other state includes.
-        let replaces_ours = !merging && !self.is_discarded_by(snapshot.generation());
-        if verdict == Verdict::Decline || (replaces_ours && self.refuses_lineages(from, &snapshot)) {
+        let lineages = match merging || self.is_discarded_by(snapshot.generation()) {
+            true => LineageVerdict::CompareEvents,
+            false => Box::pin(self.judge_lineages(&snapshot, &state)).await,
+        };
+        if lineages == LineageVerdict::Refuse {
+            self.report_declined(from, &snapshot);
             return self.advance().await;
         }
         let must_be_better = verdict == Verdict::CompareEvents && !merging && self.has_state();
-        if must_be_better && !self.is_better(&snapshot, &unread) {
+        if must_be_better && !self.is_better(&snapshot, &unread, lineages == LineageVerdict::Wanted) {
+            if purpose == Purpose::Lineage && self.is_younger_than(&snapshot.lineages()) {
+                self.report_declined(from, &snapshot);
+            }
             return match self.is_complete() && !snapshot.is_missing_any_of(&self.local_events()) {
                 true => self.finish(purpose, false).await, // our state is already as good as the donor's
                 false => self.advance().await,
@@ -128,6 +139,10 @@ impl Dispatch {
         if self.is_discarded_by(snapshot.generation()) && snapshot.is_missing_any_of(&before) {
             let count = before.ranges().without(&snapshot.ranges()).count();
             let text = format!("a backup has replaced the state, and {count} events that only this node had");
+            self.core.log_line(Level::Warn, "devts::node", text);
+        }
+        if snapshot.generation() > before.generation() && before.may_have_changes_without_events() {
+            let text = "a backup has replaced the state, including any later changes that no event has made";
             self.core.log_line(Level::Warn, "devts::node", text);
         }
         self.event_set.restored(&self.core, self.life, snapshot, forgotten);

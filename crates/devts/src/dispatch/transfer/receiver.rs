@@ -384,7 +384,7 @@ impl Dispatch {
                 self.scheduler.release_all();
             }
             Purpose::Lineage if restored => {
-                let text = "took the state of a replica that has started earlier than this one";
+                let text = "took the state of a replica that has started apart from this one";
                 self.core.log_line(Level::Info, "devts::node", text);
                 self.report_state_gaps(self.event_set.gaps.iter().collect()).await;
                 self.scheduler.release_all();
