@@ -34,20 +34,23 @@ impl Driver {
         let expected = self.core.config.engine.expect;
         // A node without data has replaced the failed members, or cannot start without them anyway.
         let has_data = self.core.founding.holding() == Holding::Data;
-        let failed = if has_data { self.count_failed_replicas(now) } else { 0 };
-        self.minority.size = (self.count_own_kind(expected) + failed).min(expected);
+        let peers = if has_data { self.count_concurrent_peers(now) } else { 0 };
+        self.minority.size = self.count_own_kind(expected).max(peers + 1).min(expected);
         self.stop_in_minority(now);
     }
 
-    /// Returns how many of the failed nodes of this kind have run at the same time. Members also remember
-    /// the predecessors of a node whose disk has been replaced, which have run one after another.
-    fn count_failed_replicas(&self, now: Instant) -> usize {
+    /// Returns how many of the running and failed nodes of this kind have run at the same time. Members also
+    /// remember the predecessors of a node whose disk has been replaced, which have run one after another.
+    fn count_concurrent_peers(&self, now: Instant) -> usize {
         let wall = self.core.runtime.wall();
         let peers = self.engine.known().filter(|known| known.claim.kind == self.core.kind);
         let lifetimes = peers.filter_map(|known| {
-            let State::Down(removed) = known.state else { return None };
-            let started = Duration::from_micros(known.claim.life.boot);
-            Some(started..wall.saturating_sub(now.since(removed) + known.out_before))
+            let ended = match known.state {
+                State::Alive => Duration::MAX,
+                State::Down(removed) => wall.saturating_sub(now.since(removed) + known.out_before),
+                State::Left(_) => return None,
+            };
+            Some(Duration::from_micros(known.claim.life.boot)..ended)
         });
         let lifetimes = Vec::from_iter(lifetimes);
         // A replacement can start before the failure of its predecessor has been detected.
@@ -55,7 +58,7 @@ impl Driver {
         let count_running = |at: Duration| {
             lifetimes.iter().filter(|life| life.start <= at && at + least_overlap <= life.end).count()
         };
-        lifetimes.iter().map(|life| count_running(life.start).max(1)).max().unwrap_or(0)
+        lifetimes.iter().map(|life| count_running(life.start)).max().unwrap_or(0)
     }
 
     pub(super) fn update_size(&mut self, change: &MemberChange) {

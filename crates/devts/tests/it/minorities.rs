@@ -234,3 +234,16 @@ fn node_that_restarts_on_the_minority_side_does_not_serve() {
         assert!(can_serve());
     });
 }
+
+#[test]
+fn replaced_node_does_not_count_as_a_third_one() {
+    with_world(1, async |world| {
+        let (cluster, _) = beside_a_worker(world, 2).await;
+        cluster.replace(1).unwrap();
+        world.sleep(60 * SECOND).await;
+        cluster.handle(0).stop().await.unwrap();
+        cluster.start_and_wait(0, 10 * SECOND).await;
+        cluster.apply(&Fault::power_off(cluster.machine(1).unwrap().id())).unwrap();
+        assert_keeps_running(&cluster, 0).await;
+    });
+}
