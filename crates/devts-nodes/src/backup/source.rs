@@ -18,6 +18,11 @@ impl Backups {
                 self.members(kind).into_iter().filter(|member| member.ready && member.id != preferred);
             let others = others.map(|member| member.id).collect();
             let node = avoid_sick_replica(&self.cluster, preferred, others).await;
+            if node != preferred {
+                self.warn(&format!(
+                    "reading `{kind}` from node {node}, because node {preferred} is not ready"
+                ));
+            }
             (node, self.survey_responsive(kind, node).await)
         };
         match describe_other_store(kind, node, &nodes) {

@@ -35,6 +35,7 @@ struct Rating {
     has_replica: bool,
     applied: u64,
     node: NodeId,
+    differs: bool,
 }
 
 impl Rating {
@@ -48,6 +49,7 @@ impl Rating {
             has_replica: status.voters > 0,
             applied: status.applied,
             node,
+            differs: status.replica.as_ref().is_some_and(|replica| replica.differs),
         }
     }
 }
@@ -184,14 +186,20 @@ impl Replicas {
     }
 }
 
-/// Returns `preferred`, unless it is silent or cannot serve, and one of the `others` can.
+/// Returns `preferred`, unless it is silent or not ready, and one of the `others` is ready.
+///
+/// Replicas that differ cannot stand in for each other, because the operator has then chosen a state.
 pub async fn avoid_sick_replica(cluster: &Cluster, preferred: NodeId, others: Vec<NodeId>) -> NodeId {
-    let best =
-        async |nodes| rate(cluster.clone(), nodes).await.into_iter().max().filter(|best| best.can_serve);
-    if others.is_empty() || best(vec![preferred]).await.is_some() {
+    let best = async |nodes| rate(cluster.clone(), nodes).await.into_iter().max();
+    if others.is_empty()
+        || best(vec![preferred]).await.is_some_and(|rating| rating.can_serve || rating.differs)
+    {
         return preferred;
     }
-    best(others).await.map_or(preferred, |rating| rating.node)
+    best(others)
+        .await
+        .filter(|rating| rating.can_serve && !rating.differs)
+        .map_or(preferred, |rating| rating.node)
 }
 
 /// Returns the ratings of the nodes that respond. A leader that can serve makes the others irrelevant.

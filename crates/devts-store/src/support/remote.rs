@@ -85,8 +85,8 @@ pub async fn receive_changes<P: Event>(
     timeout: Duration,
 ) -> Result<RemoteChanges, ChannelError> {
     use RequestError::{Busy, Full, Timeout, Unreachable};
-    let deadline = client.now().saturating_add(timeout);
     let changes = RemoteChanges(client.open(node, request).await?);
+    let deadline = client.now().saturating_add(timeout);
     while let Some(remaining) = deadline.checked_sub(client.now()) {
         let response = client.request(node, probe()).timeout(remaining).await.map(drop);
         if !matches!(response, Err(Busy { .. } | Full { .. } | Timeout { .. } | Unreachable { .. })) {

@@ -24,10 +24,13 @@ pub(super) async fn until_unfit(
     let mut unfit_since = None;
     loop {
         node.sleep(CHECK_INTERVAL).await;
-        match why_unfit(node).or_else(|| other_problem(node).map(String::from)) {
-            None => unfit_since = None,
-            Some(reason) if node.now() >= *unfit_since.get_or_insert(node.now()) + grace => return reason,
-            Some(_) => {}
+        let Some(reason) = why_unfit(node).or_else(|| other_problem(node).map(String::from)) else {
+            unfit_since = None;
+            continue;
+        };
+        let since = *unfit_since.get_or_insert(node.now());
+        if node.now() >= since + grace {
+            return reason;
         }
     }
 }

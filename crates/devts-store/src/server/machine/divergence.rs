@@ -125,7 +125,8 @@ impl Member {
             }
             Verdict::Undecided => {
                 "No node is stopped yet, and their replies can differ. The store refuses calls once two comparisons \
-                 of all voters, at least three, have found no majority"
+                 of all voters, at least three, have found no majority. Stop the writes, run `devts backup` on the \
+                 instance whose state is right, deploy a fix, and run `devts restore --replace` with that file"
             }
         };
         common.machine.mark_diverged();
