@@ -181,7 +181,7 @@ fn address_defaults_to_the_variable_and_a_new_queue_is_pointed_out() {
     assert!(code == 2 && error.contains("DEVTS_SEEDS is not set"), "{error}");
     assert_eq!(push(&[&instance.port], "", "").0, 2);
     assert_eq!(push(&[], &instance.port, "").0, 2);
-    assert_eq!(push(&["localhost", "mail", "5"], &instance.port, "").0, 2);
+    assert_eq!(push(&["localhost:http", "mail", "5"], &instance.port, "").0, 2);
 }
 
 #[test]
