@@ -211,6 +211,7 @@ fn stop_on_a_slow_disk_ends_in_time_and_keeps_the_journal() {
 const FEE: &str = "STORE_TEST_FEE";
 
 /// Deposits 100, prints the balance, and runs until a signal.
+#[expect(clippy::print_stdout, reason = "the test reads the output of the program")]
 async fn run_program<const FEE: u64>() -> Result {
     let process = Process::from_env()?;
     let bank =
@@ -223,10 +224,10 @@ async fn run_program<const FEE: u64>() -> Result {
 #[test]
 #[cfg_attr(not(unix), ignore = "needs signals")]
 fn edited_program_keeps_its_state_after_a_signal_and_is_refused_after_a_kill() -> Result {
-    match std::env::var(FEE).as_deref() {
-        Ok("1") => return devts::block_on(run_program::<1>()),
-        Ok(_) => return devts::block_on(run_program::<5>()),
-        Err(_) => {}
+    match std::env::var_os(FEE) {
+        Some(fee) if fee == "1" => return devts::block_on(run_program::<1>()),
+        Some(_) => return devts::block_on(run_program::<5>()),
+        None => {}
     }
     let data = devts_harness::Directory::new("edited-apply");
     let binary = std::env::current_exe()?;

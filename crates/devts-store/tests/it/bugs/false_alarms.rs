@@ -3,6 +3,8 @@
 //! Its state has everything whose encoding or contents can differ between healthy replicas. Seeds choose the
 //! commands, the crashes, and when each instance gets the release that adds a field.
 
+#![expect(clippy::disallowed_types, reason = "users put these collections into their states")]
+
 use devts::Result;
 use devts::sim::host::Rng;
 use devts::sim::{self, Fault, World};

@@ -1,5 +1,7 @@
 //! A command leaves a value in the state that serde cannot write, or cannot read back.
 
+#![expect(clippy::disallowed_types, reason = "a time is only a value here, and no clock is read")]
+
 use devts::sim::{self, World};
 use devts::{Process, Result};
 use devts_fixtures::disks::{directory, power_cycle};

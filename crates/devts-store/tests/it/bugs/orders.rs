@@ -1,5 +1,7 @@
 //! Replicas that differ only in the order of a map.
 
+#![expect(clippy::disallowed_types, reason = "the order of a `HashMap` is the bug under test")]
+
 use devts_fixtures::store::hosts::{start_all, with_hosts};
 use devts_fixtures::{SECOND, logs};
 use devts_store::{At, Machine};
