@@ -54,9 +54,9 @@ const GAUGES: Duration = Duration::from_secs(1);
 /// | What is compared | Up to 2 MiB, the served state. Above that, some digests come from a replay of the commands, and above 32 MiB all do | The served state |
 /// | A comparison is given up | | After `LOG_BYTES` of further commands, on a full disk, or if reading stalls for 30 s |
 ///
-/// A replay cannot reveal a field that is not serialized, and a replica whose replay differs from a majority's
-/// raises the alarm but does not stop. So test a `Machine` while its state is small. Replicas whose state types
-/// or tags differ during an upgrade are not compared with each other.
+/// A replay cannot reveal a field that is not serialized, and a replica whose replay differs from a
+/// majority's raises the alarm but does not stop. So test a `Machine` while its state is small. Replicas
+/// whose state types or tags differ during an upgrade are not compared with each other.
 #[derive(Debug)]
 pub struct Store<M: Machine = ()> {
     /// The mutex is only here to make `Store` `Sync`: `Server` contains the user's state machine, which need

@@ -150,8 +150,8 @@ impl Compaction {
         self.has_failed = true;
     }
 
-    /// Returns whether the last compaction has failed. The commands then pile up until one of them removes the
-    /// value that cannot be stored.
+    /// Returns whether the last compaction has failed. The commands then pile up until one of them removes
+    /// the value that cannot be stored.
     pub(crate) fn has_failed(&self) -> bool {
         self.has_failed
     }
@@ -241,8 +241,8 @@ impl Compaction {
     /// Returns whether to compact: either the commands are large relative to the state, or commands are being
     /// refused and a new measurement may change that.
     ///
-    /// A failed compaction is retried after its rest. Without a new command, only a disk that has recovered can
-    /// change its outcome, so that retry waits for longer.
+    /// A failed compaction is retried after its rest. Without a new command, only a disk that has recovered
+    /// can change its outcome, so that retry waits for longer.
     fn is_due(&self, encoded: &EncodedMachine, now: Duration) -> bool {
         let is_resting = now < self.rests_until;
         if self.has_failed {

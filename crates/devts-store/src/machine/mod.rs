@@ -95,9 +95,9 @@ use timers::{PendingTimers, Refusals};
 /// # Upgrades
 ///
 /// States and commands are stored in CBOR, with the names of their fields and variants. A graceful stop
-/// stores the state. After a crash, a node replays its last commands with the binary that it runs then, and checks
-/// the result against its last sample. A replica that lags applies them with its own binary too. So once a store
-/// is in production:
+/// stores the state. After a crash, a node replays its last commands with the binary that it runs then, and
+/// checks the result against its last sample. A replica that lags applies them with its own binary too. So
+/// once a store is in production:
 ///
 /// - Never change what a command does. Add a variant instead. Until all nodes know it,
 ///   [`StoreHandle::apply`] returns [`StoreError::NotYet`]. Its first use also waits for nodes that are down.

@@ -221,7 +221,8 @@ impl DecodedMachine {
         written.into_checked_base(self.machine_type, scratch, base.index, in_use).ok()
     }
 
-    /// Applies the commands after the base that have these indexes. A disk machine replays its commands itself.
+    /// Applies the commands after the base that have these indexes. A disk machine replays its commands
+    /// itself.
     pub(super) fn replay(
         &mut self,
         scratch: &Scratch,

@@ -280,8 +280,8 @@ impl RemoteStore {
     /// [`StoreHandle::watch`](crate::StoreHandle::watch).
     ///
     /// Returns once the node has registered the watcher, so no later change is missed. A watch stays with
-    /// its node, and [fails](RemoteChanges::next) if that node stops or is sick. Then watch again and read the
-    /// keys: a client that is not [bound to one node](RemoteStore::new) chooses a replica that works.
+    /// its node, and [fails](RemoteChanges::next) if that node stops or is sick. Then watch again and read
+    /// the keys: a client that is not [bound to one node](RemoteStore::new) chooses a replica that works.
     pub async fn watch(&self, prefix: impl Into<String>) -> Result<RemoteChanges, ChannelError> {
         self.open_watch(prefix.into()).await
     }

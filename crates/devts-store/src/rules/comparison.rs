@@ -53,7 +53,8 @@ pub(crate) fn judge(
     }
 }
 
-/// Returns whether no majority of the voters can agree: each of them has a sample, and no quorum has equal ones.
+/// Returns whether no majority of the voters can agree: each of them has a sample, and no quorum has equal
+/// ones.
 ///
 /// One odd or absent replica is never enough for that. With two voters it would be, so they are exempt.
 pub(crate) fn is_split(samples: &[(DiskId, Sample)], voters: &BTreeSet<DiskId>) -> bool {

@@ -139,8 +139,8 @@ impl Server {
         self.phase.known().is_superseded()
     }
 
-    /// Returns the error for the commands, writes and linearizable reads of users, if only an operator can make
-    /// the store accept them again. Leases and backups do not depend on this.
+    /// Returns the error for the commands, writes and linearizable reads of users, if only an operator can
+    /// make the store accept them again. Leases and backups do not depend on this.
     pub(crate) fn refusal(&self) -> Option<StoreError> {
         self.common.down.as_ref().map(|_| STORE_DOWN).or(self.phase.known().is_split().then_some(SPLIT))
     }

@@ -1,7 +1,7 @@
 //! Recognizes a command that has already ended the previous process.
 //!
-//! The file holds the index of the last command that has failed (8 bytes, little endian). It is only a hint, so
-//! it is not synced, and errors are ignored. Losing it costs one more restart.
+//! The file holds the index of the last command that has failed (8 bytes, little endian). It is only a hint,
+//! so it is not synced, and errors are ignored. Losing it costs one more restart.
 
 use devts::rt::Disk;
 use std::sync::{Arc, OnceLock};

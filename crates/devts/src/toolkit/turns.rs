@@ -31,8 +31,8 @@ pub fn as_turn<T>(node: &Cluster, run: impl FnOnce() -> T) -> T {
     marked(TurnMarker::new(&node.core), run)
 }
 
-/// Lets the rest of a `stopping` hook exceed `stop_timeout`, within the deadline of the stop. Returns how much
-/// of the `wanted` time the hook may use.
+/// Lets the rest of a `stopping` hook exceed `stop_timeout`, within the deadline of the stop. Returns how
+/// much of the `wanted` time the hook may use.
 pub fn extend_stop(node: &Cluster, wanted: Duration) -> Duration {
     node.core.extend_stop(wanted)
 }

@@ -37,7 +37,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 /// States, replies and events may contain a `HashMap`. A `HashSet` in a state or an event is reported,
 /// because it is encoded like a list, in an order that differs between nodes. A map that keeps its order,
 /// such as an `IndexMap`, must have the same order in the states of all nodes once it has 16 entries. That is
-/// not checked for one that is flattened beside other fields, or directly inside an internally tagged variant.
+/// not checked for one that is flattened beside other fields, or directly inside an internally tagged
+/// variant.
 ///
 /// # Examples
 ///

@@ -99,8 +99,8 @@ impl Replica {
     }
 }
 
-/// Applies the entries up to `index` to the map of a journal that has just been read, as if it had a checkpoint
-/// there. `applied` is an entry from that index on which this disk has applied before.
+/// Applies the entries up to `index` to the map of a journal that has just been read, as if it had a
+/// checkpoint there. `applied` is an entry from that index on which this disk has applied before.
 ///
 /// Returns `false` and changes nothing if the log has lost that entry.
 pub(crate) fn apply_stored(stored: &mut RecoveredState, index: u64, applied: Position) -> bool {

@@ -1,7 +1,8 @@
 //! A store that stays *down*: it cannot apply a command, and its node keeps running without a replica.
 //!
-//! A failure normally ends the process, so that a supervisor restarts it. But a command that has failed again after
-//! a restart does so on every instance at every start, which would end the other stores of the cluster too.
+//! A failure normally ends the process, so that a supervisor restarts it. But a command that has failed again
+//! after a restart does so on every instance at every start, which would end the other stores of the cluster
+//! too.
 
 use super::known::peers_in_view;
 use super::phase::Closure;
@@ -33,8 +34,8 @@ pub(in crate::server) struct Down {
     index: u64,
     /// The error with which the node would have stopped.
     error: String,
-    /// Whether a quorum of the peers still has its replicas. Until they have responded, this is assumed, so that
-    /// the deployment of a bad release ends at this instance.
+    /// Whether a quorum of the peers still has its replicas. Until they have responded, this is assumed, so
+    /// that the deployment of a bad release ends at this instance.
     do_peers_serve: bool,
     /// `Duration::MAX` during a query.
     next_poll: Duration,
@@ -72,8 +73,8 @@ async fn statuses(node: Cluster, peers: Vec<NodeId>) -> Vec<Result<Status, Reque
 }
 
 impl Server {
-    /// Takes the store down if the error is one of a command that has failed before, and the process has another
-    /// store. Otherwise returns the error, with which the node must stop.
+    /// Takes the store down if the error is one of a command that has failed before, and the process has
+    /// another store. Otherwise returns the error, with which the node must stop.
     pub(super) fn stay_down(&mut self, error: String, cx: &mut Cx) -> Result<(), String> {
         let repeated = self.common.machine.triage.failures.repeated();
         let Some(index) = repeated.filter(|_| self.common.note_writer.look_for_other_store(cx)) else {

@@ -1,7 +1,7 @@
 //! Persists what a node has learned about its store outside of the Raft log.
 //!
-//! The file is a [`checked_file`] of format 1 with the [`Notes`]. It is replaced atomically. A node whose file
-//! is missing or damaged learns its contents again, except for the skipped commands.
+//! The file is a [`checked_file`] of format 1 with the [`Notes`]. It is replaced atomically. A node whose
+//! file is missing or damaged learns its contents again, except for the skipped commands.
 
 use super::down::has_other_store;
 use super::known::Known;

@@ -178,8 +178,8 @@ impl Opener {
         })
     }
 
-    /// Returns the stored sample if a replay leads to it. Also returns whether there is one that this binary cannot
-    /// compare.
+    /// Returns the stored sample if a replay leads to it. Also returns whether there is one that this binary
+    /// cannot compare.
     fn sample_to_reproduce(
         &self,
         stored: Option<&RecoveredState>,

@@ -1,7 +1,7 @@
 //! Keeps the [`StoredSample`] of a machine in memory up to date.
 //!
-//! It is the latest sample that the nodes compare. Those are a minute apart, so a small state is also sampled as
-//! soon as its commands pause.
+//! It is the latest sample that the nodes compare. Those are a minute apart, so a small state is also sampled
+//! as soon as its commands pause.
 
 use crate::machine::compaction::is_routine_to_encode;
 use crate::machine::digest::Digest;

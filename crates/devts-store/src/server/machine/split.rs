@@ -1,5 +1,5 @@
-//! A store is *split* if no majority of its voters agrees on the state of the machine. It then refuses commands,
-//! writes and linearizable reads, because each replica would give its own answer.
+//! A store is *split* if no majority of its voters agrees on the state of the machine. It then refuses
+//! commands, writes and linearizable reads, because each replica would give its own answer.
 //!
 //! Only a restore or a recovery ends that, because it gives the disks new ids. So a node keeps the finding in
 //! its notes, and takes it from any peer. Otherwise a new replica would copy one of the states, and make that
@@ -56,8 +56,8 @@ impl Split {
 impl Member {
     /// Takes the samples after a command, including that of this node.
     ///
-    /// It takes two successive comparisons without a majority. An idle store has no further sample, so there the
-    /// same one counts again after a period.
+    /// It takes two successive comparisons without a majority. An idle store has no further sample, so there
+    /// the same one counts again after a period.
     pub(super) fn look_for_split(&mut self, index: u64, samples: &[(DiskId, Sample)], cx: &Cx) {
         let voters = self.replica.voters().voters;
         let split = &mut self.known.split;

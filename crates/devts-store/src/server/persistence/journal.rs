@@ -63,8 +63,8 @@ impl Persistence {
         self.write = Polled::start(cx, written, poll_write);
     }
 
-    /// Waits for the write in progress. The last turn of a node needs this, because no later one takes the result.
-    /// After an error, nothing more may be written.
+    /// Waits for the write in progress. The last turn of a node needs this, because no later one takes the
+    /// result. After an error, nothing more may be written.
     pub(in crate::server) async fn finish_write_in_turn(&mut self, node: &Cluster) -> io::Result<()> {
         while !self.is_idle() {
             match self.write.take_output() {

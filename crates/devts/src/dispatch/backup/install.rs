@@ -92,8 +92,8 @@ impl Dispatch {
         let result = self.apply_incoming(merging, incoming).await;
         self.finish_turn(result).ok_or("its hook has panicked")?.map_err(|error| error.line())?;
 
-        // A backup is missing the later changes of its lineages, and no event shows those that calls have made.
-        // So an old disk must merge this state, unless it cannot or is to be discarded.
+        // A backup is missing the later changes of its lineages, and no event shows those that calls have
+        // made. So an old disk must merge this state, unless it cannot or is to be discarded.
         let adopts_lineages = mode == Mode::Replace || !self.hooks.merge;
         self.event_set.add_saved_events(self.life, saved.events(), adopts_lineages);
         self.note_change_without_event();

@@ -1,8 +1,8 @@
-//! A graceful stop stores the running state of a machine in memory. The next binary then replays no command, so
-//! an edit of `apply` cannot rewrite what callers have seen.
+//! A graceful stop stores the running state of a machine in memory. The next binary then replays no command,
+//! so an edit of `apply` cannot rewrite what callers have seen.
 //!
-//! If that fails or runs out of time, the journal stays as it is, and the next start checks its replay against
-//! the [stored sample](crate::machine::stored_sample).
+//! If that fails or runs out of time, the journal stays as it is, and the next start checks its replay
+//! against the [stored sample](crate::machine::stored_sample).
 
 use crate::server::Server;
 use crate::server::common::Common;
