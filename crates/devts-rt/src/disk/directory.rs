@@ -4,7 +4,7 @@ use super::{Disk, File, Lock, Space, os};
 use std::fmt::Display;
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// Opens a directory on the real file system, creating it and any missing parents.
@@ -83,10 +83,20 @@ impl Directory {
         self.handle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// A store may name its files after the keys of its clients.
+    fn path_of(&self, name: &str) -> io::Result<PathBuf> {
+        if !Path::new(name).components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir))
+        {
+            let text = format!("cannot use {name:?} as a file name, because it leads out of the directory");
+            return Err(io::Error::new(ErrorKind::InvalidInput, text));
+        }
+        Ok(self.path.join(name))
+    }
+
     fn file(&self, name: &str) -> io::Result<fs::File> {
         let mut options = os::private_file();
         options.read(true).write(true).create(true).truncate(false);
-        let path = self.path.join(name);
+        let path = self.path_of(name)?;
         os::when_released(|| options.open(&path)).map_err(name_if_denied(path.display()))
     }
 }
@@ -107,7 +117,7 @@ impl Disk for Directory {
 
     // Unlike `open`, this needs no write permission and never creates the file.
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
-        let path = self.path.join(name);
+        let path = self.path_of(name)?;
         // Not all systems use this error kind for a directory.
         os::when_released(|| fs::read(&path))
             .map_err(|error| if path.is_dir() { ErrorKind::IsADirectory.into() } else { error })
@@ -115,7 +125,7 @@ impl Disk for Directory {
     }
 
     fn open_read_only(&self, name: &str) -> io::Result<Box<dyn File>> {
-        let path = self.path.join(name);
+        let path = self.path_of(name)?;
         Ok(Box::new(open_regular_file(&path).map_err(name_if_denied(path.display()))?))
     }
 
@@ -126,13 +136,13 @@ impl Disk for Directory {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        let path = self.path.join(name);
+        let path = self.path_of(name)?;
         os::remove(&path).map_err(name_if_denied(path.display()))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let from = self.path.join(from);
-        let to = self.path.join(to);
+        let from = self.path_of(from)?;
+        let to = self.path_of(to)?;
         os::rename(&from, &to).map_err(name_if_denied(format_args!("{} or {}", from.display(), to.display())))
     }
 
@@ -147,14 +157,7 @@ impl Disk for Directory {
 
     fn lock(&self, name: &str) -> io::Result<Lock> {
         let file = self.file(name)?;
-        match os::try_lock(&file) {
-            Err(error) if error.kind() == ErrorKind::Unsupported => log::warn!(
-                target: "devts",
-                "{}: file locks are not supported here; make sure that only one process uses this directory",
-                self.path.display()
-            ),
-            locked => locked?,
-        }
+        os::try_lock(&file).map_err(explain_if_unsupported(&self.path))?;
         let handle = os::open_directory(&self.path)?.map(Arc::new);
         *self.handle() = handle.as_ref().map(Arc::downgrade).unwrap_or_default();
         let registered = fs::canonicalize(&self.path).ok().map(LockedHere::register);
@@ -162,7 +165,21 @@ impl Disk for Directory {
     }
 
     fn make_private(&self, name: &str) -> io::Result<()> {
-        os::make_private(&self.path.join(name))
+        os::make_private(&self.path_of(name)?)
+    }
+}
+
+/// Without a lock, the old and the new process of a restart could write the same journal.
+fn explain_if_unsupported(directory: &Path) -> impl FnOnce(io::Error) -> io::Error {
+    move |error| match error.kind() {
+        ErrorKind::Unsupported => {
+            let text = format!(
+                "cannot lock {}, because its file system has no file locks: use a local disk",
+                directory.display()
+            );
+            io::Error::new(ErrorKind::Unsupported, text)
+        }
+        _ => error,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use devts_harness::Directory;
 use devts_rt::Disk;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -81,7 +82,7 @@ fn denied_operation_names_its_files() {
     set_mode(0o700);
     for (result, names) in denied {
         let error = result.unwrap_err();
-        assert_eq!(error.kind(), std::io::ErrorKind::PermissionDenied);
+        assert_eq!(error.kind(), ErrorKind::PermissionDenied);
         let paths = names.iter().map(|name| directory.path().join(name)).chain([directory.path().into()]);
         paths.for_each(|path| assert!(error.to_string().contains(path.to_str().unwrap()), "{error}"));
     }
@@ -129,4 +130,29 @@ mod virus_scanner {
         disk.remove("held").unwrap_err();
         assert_eq!(disk.list().unwrap(), ["held"]);
     }
+}
+
+#[test]
+fn no_name_leads_out_of_the_directory() {
+    let (directory, outer) = disk();
+    outer.open("secret").unwrap().write_at(0, b"private").unwrap();
+    let inner = devts_rt::directory(&directory.path().join("inner")).unwrap();
+    inner.open("own").unwrap();
+    for name in ["../secret", directory.path().join("secret").to_str().unwrap()] {
+        let results = [
+            inner.read(name).map(drop),
+            inner.open_read_only(name).map(drop),
+            inner.open(name).map(drop),
+            inner.lock(name).map(drop),
+            inner.make_private(name),
+            inner.rename("own", name),
+            inner.rename(name, "own"),
+            inner.remove(name),
+        ];
+        assert_eq!(
+            results.map(|result| result.map_err(|error| error.kind())),
+            [Err(ErrorKind::InvalidInput); 8]
+        );
+    }
+    assert_eq!(outer.read("secret").unwrap(), b"private");
 }

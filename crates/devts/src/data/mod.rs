@@ -14,8 +14,8 @@
 //!
 //! # Shared and cloned directories
 //!
-//! File locks keep two instances from using the same directory. They are not available on some file systems.
-//! There, the instance only logs a warning.
+//! File locks keep two instances from using the same directory. A node does not start on a file system that
+//! has none.
 //!
 //! A node on a cloned directory fails to join while the original is running. The clone then leaves a file
 //! `copy-of-another-node`, and refuses later starts too. A clone takes the place of an original that is down,
