@@ -98,6 +98,19 @@ impl Error {
     }
 }
 
+/// The error of a `merge` hook which has found that the node's *own* state must not be used any more. The node
+/// fails to join, or stops, and keeps its files.
+#[derive(Debug)]
+pub struct UnusableState(pub &'static str);
+
+impl fmt::Display for UnusableState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.0)
+    }
+}
+
+impl StdError for UnusableState {}
+
 /// Formats an error and its sources on one line, for logging.
 pub(crate) fn line(error: &(dyn StdError + 'static)) -> String {
     messages(error).join(": ")

@@ -386,6 +386,7 @@ pub mod __private {
     pub use crate::api::returned::{Fallible, Other, Returned};
     pub use crate::api::setting::Setting;
     pub use crate::diagnostics::stats::histogram::Histogram;
+    pub use crate::error::UnusableState;
     pub use crate::process::settings::DEFAULT_PORT;
     pub use crate::queues::overload::{Overload, Waiting};
     pub use crate::start::single::wait_for_unlisted_peers;
@@ -393,7 +394,9 @@ pub mod __private {
     pub use crate::sync::scope::Scope;
     pub use crate::toolkit::feed::{are_subscriptions_closed, buffered_weight, clear_buffer};
     pub use crate::toolkit::requests::is_leaving;
-    pub use crate::toolkit::turns::{as_part_of_turn, as_turn, extend_stop, name_turn, yield_to_runtime};
+    pub use crate::toolkit::turns::{
+        as_part_of_turn, as_turn, extend_stop, fsync, name_turn, yield_to_runtime,
+    };
     pub use devts_proto::wire::RequiredCredential;
     pub use serde::{Serialize, de::DeserializeOwned};
 
@@ -407,7 +410,7 @@ pub mod __private {
 
     pub mod health {
         pub use crate::api::readiness::{
-            announced_state, has_stepped_aside, only_reports, until_unready, why_unfit,
+            announced_state, has_stepped_aside, is_cut_off, only_reports, until_unready, why_unfit,
         };
         pub use crate::api::reply::reply_has_applied;
         pub use crate::health::{

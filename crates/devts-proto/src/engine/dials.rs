@@ -82,15 +82,17 @@ impl Engine {
     /// Handles a failed dial of a member. Only a refused connection counts as evidence that the process is
     /// gone.
     pub(super) fn member_dial_failed(&mut self, node: NodeId, why: DialFailure) {
-        if self.env.direct_link_to(node).is_some() || why != DialFailure::Refused {
+        if self.env.direct_link_to(node).is_some() {
             return;
         }
-        if let Some(peer) = self.env.peers.get_mut(&node) {
-            peer.direct_link.refused();
-            peer.is_first_redial = false;
-            self.detector.on_refused_dial(&self.env, node);
-            self.evaluate_members();
+        let Some(peer) = self.env.peers.get_mut(&node) else { return };
+        if why != DialFailure::Refused {
+            return peer.direct_link.unanswered();
         }
+        peer.direct_link.refused();
+        peer.is_first_redial = false;
+        self.detector.on_refused_dial(&self.env, node);
+        self.evaluate_members();
     }
 
     /// Repeats the first redial after the loss of a link without a backoff, if it has failed before the

@@ -250,6 +250,11 @@ impl Engine {
         self.env.peers.get(&node)?.direct_link.loss(self.env.now)
     }
 
+    /// Returns whether another node has closed its link, and its host still refuses new ones.
+    pub fn has_exited(&self, node: NodeId) -> bool {
+        self.env.peers.get(&node).is_some_and(|peer| peer.direct_link.has_exited())
+    }
+
     /// Returns whether another node has refused a send because it is stopping.
     pub fn is_stopping(&self, node: NodeId) -> bool {
         self.env.peers.get(&node).is_some_and(|peer| peer.is_stopping)

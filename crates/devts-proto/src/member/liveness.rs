@@ -20,6 +20,12 @@ pub struct Liveness {
     gone: bool,
     /// The member closed the last link or refused a dial.
     closed: bool,
+    /// There was a link, which the member has not closed.
+    ///
+    /// A firewall that rejects packets refuses dials too, but closes no link.
+    is_link_unclosed: bool,
+    /// The latest dial was refused.
+    is_refusing: bool,
 }
 
 /// The reason why no frames arrive from a member.
@@ -49,7 +55,17 @@ impl Liveness {
         let had_link = false;
         let gone = false;
         let closed = false;
-        Liveness { heard: now, since: now, relaxed, had_link, refused: 0, gone, closed }
+        Liveness {
+            heard: now,
+            since: now,
+            relaxed,
+            had_link,
+            refused: 0,
+            gone,
+            closed,
+            is_link_unclosed: false,
+            is_refusing: false,
+        }
     }
 
     /// Records the arrival of a complete frame.
@@ -58,6 +74,7 @@ impl Liveness {
         self.refused = 0;
         self.gone = false;
         self.closed = false;
+        self.is_refusing = false;
     }
 
     /// Switches between relaxed and normal heartbeats.
@@ -75,6 +92,7 @@ impl Liveness {
     /// Records that a link was established.
     pub fn linked(&mut self, now: Instant) {
         self.had_link = true;
+        self.is_link_unclosed = true;
         self.relaxed = false;
         self.heard(now);
     }
@@ -85,6 +103,7 @@ impl Liveness {
     /// starting, so two refusals are needed.
     pub fn refused(&mut self) {
         self.refused += 1;
+        self.is_refusing = true;
         self.closed = true;
         self.gone |= self.had_link || self.refused >= 2;
     }
@@ -92,6 +111,17 @@ impl Liveness {
     /// Records that the member closed the link.
     pub fn closed(&mut self) {
         self.closed = true;
+        self.is_link_unclosed = false;
+    }
+
+    /// Records a dial that has failed without a refusal.
+    pub(crate) fn unanswered(&mut self) {
+        self.is_refusing = false;
+    }
+
+    /// Returns whether the member's process has closed any link that it had, and no other has taken its port.
+    pub(crate) fn has_exited(&self) -> bool {
+        self.is_refusing && !self.is_link_unclosed
     }
 
     /// Returns why no frames arrive, or `None` if there never was a link and no dial was refused.

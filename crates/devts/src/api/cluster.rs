@@ -339,10 +339,7 @@ impl Cluster {
     /// mean that the state is current: a node that is cut off cannot know what it is missing. The result is
     /// always `false` for a node without a `restore` or `merge` hook.
     pub fn is_catching_up(&self) -> bool {
-        let core = &self.core;
-        core.catch_up.is_behind()
-            || core.awaited.get().is_some()
-            || (core.accepts_snapshots && core.condition.is_aside())
+        self.core.is_catching_up()
     }
 
     /// Returns whether the disk with this node's [data directory](crate::Builder::data) is full.

@@ -19,6 +19,12 @@ pub fn has_stepped_aside(cluster: &Cluster) -> bool {
     cluster.core.condition.is_aside()
 }
 
+/// Returns whether this node reaches fewer than half of the nodes of its kind while the others may still run, or
+/// has not caught up since such a partition or a long pause. Call it before reading the node's state.
+pub fn is_cut_off(cluster: &Cluster) -> bool {
+    cluster.core.is_cut_off()
+}
+
 /// Returns why callers are better off at another node: this one cannot serve, hangs, or has a full disk. The
 /// last two count even if its instance stays in the load balancer, because most of its peers are sick too.
 pub fn why_unfit(cluster: &Cluster) -> Option<String> {

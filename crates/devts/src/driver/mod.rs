@@ -22,6 +22,7 @@ mod member_log;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod minority;
+mod outnumbered;
 mod outputs;
 mod own_channels;
 mod record;
@@ -57,6 +58,7 @@ use links::port::Registration;
 use log::Level;
 use member_log::Remnants;
 use minority::Minority;
+use outnumbered::Census;
 use record::RecordUpkeep;
 use reunion::Reunion;
 use routing::Routing;
@@ -117,6 +119,7 @@ pub(crate) struct Driver {
     minority: Minority,
     record: RecordUpkeep,
     reunion: Reunion,
+    census: Census,
     remnants: Remnants,
     name_watcher: NameWatcher,
     /// The time at which the periodic checks are next due.
@@ -207,6 +210,7 @@ impl Driver {
             minority: Minority::default(),
             record: RecordUpkeep::default(),
             reunion: Reunion::default(),
+            census: Census::default(),
             remnants: Remnants::default(),
             name_watcher,
             checks_at: now + WATCHDOG_INTERVAL,

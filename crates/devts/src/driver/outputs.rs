@@ -60,6 +60,7 @@ impl Driver {
                         self.review_sibling(&change.member);
                     }
                     self.note_reunion(now, &change);
+                    self.update_census(&change);
                     self.update_size(&change);
                     self.member_changed(now, &change);
                 }
@@ -217,6 +218,7 @@ impl Driver {
         origins.for_each(|origin| _ = self.review_origin(origin));
         self.awaits_dial_back = true;
         self.name_watcher.start(&self.core);
+        self.take_census_at_join();
         self.note_origins(now);
         self.note_size_at_join(now);
         let join = Box::new(self.join_point(now));

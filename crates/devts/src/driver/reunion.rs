@@ -102,6 +102,7 @@ impl Driver {
         {
             self.forget_completed_reunion();
             self.await_positions(now, address);
+            self.note_own_removal(now);
         }
         let Some(mut round) = self.reunion.round.take() else { return };
         self.collect_positions(now, &mut round);

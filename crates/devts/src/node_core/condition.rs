@@ -11,6 +11,9 @@ pub(crate) struct Condition {
     /// Set while the node hangs, and until it has all its duties again.
     objection: Mutex<Option<NotReadyReason>>,
     is_aside: AtomicBool,
+    is_outnumbered: AtomicBool,
+    /// Set with `is_outnumbered`, and cleared only once the node has caught up.
+    is_cut_off: AtomicBool,
     is_in_minority: AtomicBool,
 }
 
@@ -35,6 +38,16 @@ impl Condition {
         self.is_aside.store(is_aside, SeqCst);
     }
 
+    pub(crate) fn set_outnumbered(&self, is_outnumbered: bool) {
+        self.is_outnumbered.store(is_outnumbered, SeqCst);
+        self.is_cut_off.fetch_or(is_outnumbered, SeqCst);
+    }
+
+    /// Makes the node count as cut off until it has caught up.
+    pub(crate) fn set_cut_off(&self) {
+        self.is_cut_off.store(true, SeqCst);
+    }
+
     /// Returns whether the node is about to stop, because its state could diverge from that of the majority.
     pub(crate) fn is_in_minority(&self) -> bool {
         self.is_in_minority.load(SeqCst)
@@ -46,6 +59,25 @@ impl Condition {
 }
 
 impl Core {
+    /// Returns whether the node is known to be missing events, and is receiving them.
+    pub(crate) fn is_catching_up(&self) -> bool {
+        self.catch_up.is_behind()
+            || self.awaited.get().is_some()
+            || (self.accepts_snapshots && self.condition.is_aside())
+    }
+
+    /// Returns whether the node is outnumbered by unreachable nodes of its kind, or has not caught up since.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        let Condition { is_cut_off, is_outnumbered, .. } = &self.condition;
+        is_cut_off.load(SeqCst) && (is_outnumbered.load(SeqCst) || self.is_catching_up())
+    }
+
+    /// Keeps a later round of catching up, after the return of a smaller side, from counting as part of this
+    /// one. Only the driver may call it.
+    pub(crate) fn review_cut_off(&self) {
+        self.condition.is_cut_off.store(self.is_cut_off(), SeqCst);
+    }
+
     /// Returns whether requests should go to a peer, because this node hangs or its disk is full.
     pub(crate) fn is_unwell(&self) -> bool {
         let has_objection = lock(&self.condition.objection).is_some();

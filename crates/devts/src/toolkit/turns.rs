@@ -57,3 +57,16 @@ pub fn as_part_of_turn<T>(node: &Cluster, name: &'static str, run: impl FnOnce()
 pub async fn yield_to_runtime(node: &Cluster) {
     yield_now(&node.core, true).await;
 }
+
+/// Starts the [deferred](Context::without_fsync) fsync of the events of all completed turns, and waits for it.
+/// The events are on their way to the peers meanwhile.
+///
+/// # Errors
+///
+/// Fails if the node stops first.
+pub async fn fsync(node: &Cluster) -> Result<(), TurnError> {
+    match &node.core.log {
+        Some(log) if !log.fsync().await => Err(TurnError::Unacknowledged),
+        _ => Ok(()),
+    }
+}

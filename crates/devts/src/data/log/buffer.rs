@@ -97,6 +97,11 @@ pub(super) struct Buffer {
     pub(super) emitted: u64,
     pub(super) passed: u64,
     pub(super) durable: u64,
+    /// The sequence number of this node's last event that is fsynced. `durable` also includes events that are
+    /// written, and whose fsync is deferred.
+    pub(super) fsynced: u64,
+    /// The sequence number of the last event for whose deferred fsync a task waits.
+    pub(super) fsync_wanted: u64,
     /// The sequence number of this node's last event whose fsync is not deferred.
     pub(super) undeferred: u64,
     /// The sequence number of the last event that a handler of a peer's event has emitted.
@@ -164,7 +169,7 @@ impl Buffer {
 
     /// Returns `None` if the journal writer has no work.
     pub(super) fn urgency(&self) -> Option<Urgency> {
-        if !self.steps.is_empty() {
+        if !self.steps.is_empty() || self.is_fsync_due() {
             Some(Urgency::Fsync)
         } else if self.is_held || self.records.bytes.is_empty() {
             None
@@ -175,6 +180,11 @@ impl Buffer {
         } else {
             Some(Urgency::Background)
         }
+    }
+
+    /// The writer retries on a full disk at its own pace.
+    fn is_fsync_due(&self) -> bool {
+        self.fsync_wanted > self.fsynced && !self.full
     }
 
     /// Appends a record. Unless `is_deferred` is set, the next write includes an fsync.

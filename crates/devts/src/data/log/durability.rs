@@ -109,6 +109,21 @@ impl Log {
         self.until(|buffer| buffer.durable >= last).await
     }
 
+    /// Starts the deferred fsync of the events that are written, and waits for it. Returns `false` if the log
+    /// is closed first.
+    pub(crate) async fn fsync(&self) -> bool {
+        let last = {
+            let mut buffer = lock(&self.buffer);
+            if buffer.fsynced >= buffer.durable {
+                return true;
+            }
+            buffer.fsync_wanted = buffer.durable;
+            buffer.durable
+        };
+        self.writer.wake();
+        self.until(|buffer| buffer.fsynced >= last).await
+    }
+
     /// Waits until this process has stored a checkpoint. Returns `false` if the log is closed first.
     pub(crate) async fn first_checkpoint(&self) -> bool {
         self.until(|buffer| buffer.has_checkpoint).await
@@ -200,7 +215,9 @@ impl Log {
     pub(crate) fn written(&self, synced: Option<u64>, full: bool) {
         self.change(|buffer| {
             if let Some(emitted) = synced {
-                (buffer.durable, buffer.busy) = (emitted, false);
+                buffer.durable = emitted;
+                buffer.fsynced = emitted;
+                buffer.busy = false;
             }
             // Records were dropped while the disk was full. Record the types again before any event that
             // needs them, and request a checkpoint.

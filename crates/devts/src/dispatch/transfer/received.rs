@@ -7,8 +7,9 @@ use crate::api::state_type::Fields;
 use crate::diagnostics::names::Names;
 use crate::diagnostics::stats::bytes;
 use crate::dispatch::Dispatch;
-use crate::error::Error;
+use crate::error::{Error, UnusableState};
 use crate::event_set::EventSet;
+use crate::node_core::Cause;
 use crate::unread::Unread;
 use bytes::Bytes;
 use devts_proto::claim::Vector;
@@ -127,6 +128,9 @@ impl Dispatch {
                 }
             }
             Some(Ok(())) => self.restored(from, snapshot, forgotten, len),
+            Some(Err(error)) if error.downcast_ref::<UnusableState>().is_some() => {
+                return self.give_up_state(error);
+            }
             result if had_state => self.refuse(from, result),
             result => return self.fail_join(failure(result)),
         }
@@ -155,6 +159,14 @@ impl Dispatch {
             let text = format!("got the state from {from} ({size})");
             self.core.log_line(Level::Info, "devts::node", text);
         }
+    }
+
+    fn give_up_state(&mut self, error: Error) {
+        if !self.joined {
+            return self.fail_join(error);
+        }
+        self.core.log_line(Level::Error, "devts::node", format_args!("is stopping after an error: {error}"));
+        self.core.stop(Cause::Failed(error.line()));
     }
 
     /// Logs that the `restore` or `merge` hook has rejected a snapshot.
