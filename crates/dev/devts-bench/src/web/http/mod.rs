@@ -25,6 +25,7 @@ compares an axum service on `Services` with the same service on Redis
 Each side has three processes. It needs redis-server and wrk in PATH, and takes seven minutes.
 
 --quick         run one short round per route instead of five
+--durable       run Redis with `appendfsync always` instead of `everysec`
 --sessions N    number of sessions that are used repeatedly [default: 3000]
 --dir PATH      where to keep the data of both sides. Choose a real disk [default: the temporary directory]
 --svg PATH      also plot the ratios";
@@ -39,7 +40,8 @@ fn run(flags: &Flags) -> Result {
     let start = Instant::now();
     let version = server::version()?;
     let wrk = Wrk::prepare(options.scratch())?;
-    let settings = ["--appendonly", "yes", "--appendfsync", "everysec"];
+    let fsync = if flags.has("--durable") { "always" } else { "everysec" };
+    let settings = ["--appendonly", "yes", "--appendfsync", fsync];
     let redis = devts_tokio::block_on(Redis::replicated(options.scratch(), &settings))??;
     eprintln!("starting the instances, and creating {} sessions on each side", options.sessions);
     let on_devts = Instances::on_devts(options.scratch(), None)?;
@@ -50,7 +52,7 @@ fn run(flags: &Flags) -> Result {
     let mut baseline = Side::fill(on_redis, options.sessions)?;
 
     println!("{} sessions. devts has a cluster key and data directories.", options.sessions);
-    println!("{version} has two asynchronous replicas and `appendfsync everysec`, without encryption.");
+    println!("{version} has two asynchronous replicas and `appendfsync {fsync}`, without encryption.");
     println!("An empty instance takes {idle_on_devts} MiB on devts, and {idle_on_redis} MiB on Redis.\n");
     println!(
         "| Route | devts | Redis | Ratio | Range of the ratio | p99 with {} connections | Median with one connection |",
