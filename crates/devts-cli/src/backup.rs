@@ -14,7 +14,7 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::pin::pin;
 
-/// Back up the sessions, maps, queues, leases, state machines and node states of a cluster to a file
+/// Back up the maps, queues, leases, state machines and node states of a cluster to a file
 ///
 /// The file covers all `Kv` and `Store` nodes and all other nodes with a data directory, or only the kind
 /// given with `--via`. If one of them is missing, the command fails and leaves an existing file as it is. It

@@ -47,6 +47,8 @@ pub enum WriteError {
     /// The key has no versions left for [`update`](crate::KvHandle::update). This takes hundreds of millions
     /// of updates since the key was last put or created.
     TooManyUpdates,
+    /// The key has a [reserved prefix](crate::Kv::reserve_prefix), such as that of the sessions.
+    Reserved,
 }
 
 impl fmt::Display for WriteError {
@@ -61,6 +63,10 @@ impl fmt::Display for WriteError {
             }
             Self::TooManyUpdates => f.write_str(
                 "cannot update the key, because it has no versions left: write it once with `put`",
+            ),
+            Self::Reserved => f.write_str(
+                "cannot write the key, because its prefix is reserved for the sessions or another component: \
+                 choose a key that starts differently",
             ),
             Self::Full { would_be, limits } => write!(
                 f,

@@ -55,14 +55,14 @@ impl Instance {
     fn fill(&self) {
         self.runtime.block_on(async {
             let ttl = Duration::from_secs(3600);
-            self.services.kv().put("session/ada", "Ada").ttl(ttl).everywhere().await.unwrap();
+            self.services.kv().put("token/ada", "Ada").ttl(ttl).everywhere().await.unwrap();
             self.services.queue::<String>("mail").push("ada".into()).await.unwrap();
         });
     }
 
     fn assert_filled(&self) {
         self.runtime.block_on(async {
-            assert_eq!(self.services.kv().get("session/ada").await.unwrap().unwrap(), "Ada");
+            assert_eq!(self.services.kv().get("token/ada").await.unwrap().unwrap(), "Ada");
             assert_eq!(self.services.queue::<String>("mail").stats().await.unwrap().ready, 1);
         });
     }

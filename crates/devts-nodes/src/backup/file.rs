@@ -7,14 +7,14 @@ use bytes::Bytes;
 use devts::__private::ErasedFuture;
 use devts::rt::File;
 use devts::toolkit::format_size;
-use devts_store::internal::{Archive, KV, Section};
+use devts_store::internal::{Archive, Section};
 use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A backup of a cluster. It contains sessions, which are credentials, and is not encrypted.
+/// A backup of a cluster. It contains all replicated data except the sessions, and is not encrypted.
 ///
 /// Its `Display` output has one line for each part, and one for each node kind that is left out.
 #[derive(Clone)]
@@ -135,8 +135,7 @@ impl fmt::Display for Part {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: ", self.kind.as_deref().unwrap_or("a store"))?;
         if let Some(keys) = self.keys {
-            let sessions = if self.kind.as_deref() == Some(KV) { ", including any sessions" } else { "" };
-            write!(f, "{keys} keys{sessions}")?;
+            write!(f, "{keys} keys")?;
         }
         if let Some(index) = self.index {
             write!(f, "map, leases and any state machine up to index {index}")?;

@@ -2,7 +2,7 @@
 //!
 //! [`Backups`] does what the commands `devts backup`, `devts restore`, `devts retire`,
 //! `devts store recover` and `devts store reinstate` do. A backup covers the maps of the [`Kv`](crate::Kv)
-//! nodes, which include the sessions and the named maps, and every [`Store`](crate::store::Store) with its
+//! nodes, including the named maps but without the sessions, and every [`Store`](crate::store::Store) with its
 //! map, leases and state machine, such as the job queues. It also covers the state of each of your own nodes
 //! that has a [data directory](devts::Builder::data).
 //!
@@ -12,11 +12,11 @@
 //! that does not have one.
 //!
 //! 1. Stop all instances, and remove the store's subdirectory on each. For `Services`, that is `queues`.
-//!    Leave `kv` alone, because it has the sessions. Also remove the files of a `DiskMachine`.
+//!    Leave `kv` alone, because it has the map and the sessions. Also remove the files of a `DiskMachine`.
 //! 2. On one instance, create that subdirectory again, and copy the file into it under the name `backup`.
 //! 3. Start all instances, and delete the file once they are ready.
 //!
-//! This restores only that store. To get the sessions from the file too, run `devts restore` with `--via kv`,
+//! This restores only that store. To get the map from the file too, run `devts restore` with `--via kv`,
 //! and again with `--via kv#NAME` for each named map.
 //!
 //! A store logs a warning at each start while its directory holds a backup that it does not restore. If it

@@ -31,8 +31,10 @@ pub struct Restored {
     pub keys: u64,
     /// The number of keys whose TTL has expired since the backup.
     pub expired_keys: u64,
-    /// The number of keys that were not written, because their map had a value or a tombstone for them.
+    /// The number of keys that were [left as they were](RestoredMap::kept_keys).
     pub kept_keys: u64,
+    /// The number of keys that a replacement has deleted, because the backup does not have them.
+    pub deleted_keys: u64,
     /// The numbers of keys for each map.
     pub maps: Vec<RestoredMap>,
 }
@@ -47,11 +49,22 @@ pub struct RestoredMap {
     pub keys: u64,
     /// The number of keys whose TTL has expired since the backup.
     pub expired_keys: u64,
-    /// The number of keys that were not written, because the map had a value or a tombstone for them.
+    /// The number of keys that were not written, because the map had a value or a tombstone for them. A
+    /// replacement keeps only revocations and sessions.
     ///
     /// If a link was cut, this can include keys that the restore had written just before, in a batch that it
     /// then repeated.
     pub kept_keys: u64,
+    /// The number of keys that a replacement has deleted, because the backup does not have them.
+    pub deleted_keys: u64,
+}
+
+impl RestoredMap {
+    fn summary(&self) -> String {
+        let RestoredMap { keys, expired_keys, kept_keys, deleted_keys, .. } = self;
+        let deleted = if *deleted_keys > 0 { format!(", {deleted_keys} deleted") } else { String::new() };
+        format!("{keys} keys written, {expired_keys} expired, {kept_keys} left as they were{deleted}")
+    }
 }
 
 impl Restored {
@@ -59,6 +72,7 @@ impl Restored {
         self.keys += map.keys;
         self.expired_keys += map.expired_keys;
         self.kept_keys += map.kept_keys;
+        self.deleted_keys += map.deleted_keys;
         self.maps.push(map);
     }
 }
@@ -66,9 +80,7 @@ impl Restored {
 impl fmt::Display for Restored {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let restored = self.kinds.iter().map(|kind| match self.maps.iter().find(|map| map.kind == *kind) {
-            Some(RestoredMap { keys, expired_keys, kept_keys, .. }) => format!(
-                "restored {kind}: {keys} keys written, {expired_keys} expired, {kept_keys} left as they were"
-            ),
+            Some(map) => format!("restored {kind}: {}", map.summary()),
             None if self.merged.contains(kind) => format!("restored {kind}: merged into the current state"),
             None => format!("restored {kind}"),
         });
@@ -78,7 +90,7 @@ impl fmt::Display for Restored {
 }
 
 /// The selected parts of a backup, in the order in which they are restored. An instance becomes ready with
-/// its store, and should have the states and the sessions by then.
+/// its store, and should have the states and the maps by then.
 #[derive(Default)]
 struct Parts<'a> {
     states: Vec<StateRestore>,
@@ -125,8 +137,9 @@ impl Backups {
     /// Restores a backup over the current data of a running cluster.
     ///
     /// Each store loses all writes since the backup, and its leases are reacquired with greater fencing
-    /// tokens. In each `Kv`, the keys of the backup are overwritten and all other keys stay. The states of
-    /// your own nodes are replaced, also on replicas that return later.
+    /// tokens. Each `Kv` gets the keys of the backup and loses all others, except that sessions stay as they
+    /// are and [revoked](crate::KvHandle::revoke) keys stay revoked. The states of your own nodes are replaced,
+    /// also on replicas that return later.
     ///
     /// # Errors
     ///

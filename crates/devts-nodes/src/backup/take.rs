@@ -187,22 +187,26 @@ impl Backups {
 
     async fn add_map(&self, mut writer: ArchiveWriter, kind: String) -> Result<ArchiveWriter, BackupError> {
         let node = self.source_of_map(&kind).await?;
-        let entries = self.export(node).await.map_err(BackupError::request(&kind))?;
+        let mut entries = Vec::new();
+        self.export(node, |page| entries.extend(page)).await.map_err(BackupError::request(&kind))?;
         let encode = move || postcard::to_allocvec(&entries).expect("all lengths are known");
         self.with_file(move || writer.add_map(kind, &encode()).map(|()| writer)).await
     }
 
-    async fn export(&self, node: NodeId) -> Result<Vec<SavedEntry>, RequestError> {
-        let mut entries: Vec<SavedEntry> = Vec::new();
+    /// Reads the map of a node in pages, in the order of its keys.
+    pub(super) async fn export(
+        &self,
+        node: NodeId,
+        mut receive: impl FnMut(Vec<SavedEntry>),
+    ) -> Result<(), RequestError> {
+        let mut after = None;
         loop {
-            let after = entries.last().map(|entry| entry.key.clone());
             let request =
                 || self.cluster.request(node, Export { after: after.clone() }).timeout(self.timeout);
             let page = through_outage(&self.cluster, request).await?;
-            if page.is_empty() {
-                return Ok(entries);
-            }
-            entries.extend(page);
+            let Some(last) = page.last() else { return Ok(()) };
+            after = Some(last.key.clone());
+            receive(page);
         }
     }
 }

@@ -2,11 +2,12 @@
 //!
 //! An absence is recorded in the map, so that the record outlasts the processes that saw the replica go. The
 //! record is a tombstone like that of a rename: reads and backups skip it, concurrent records are no
-//! conflict, and it is released with the tombstones that it has held.
+//! conflict, and it is released with the tombstones that it has held. Its key ends in the replica's node id.
 
 use super::context::CausalContext;
 use super::entry::{Entry, UNTIL_RECEIVED};
 use super::map::Write;
+use super::map::reserved::ABSENCE_PREFIX;
 use super::name::replica_kind;
 use super::node::Kv;
 use super::order::{Rank, Revision};
@@ -17,8 +18,6 @@ use devts_store::Stamp;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The key of a record is this prefix and the replica's node id.
-const PREFIX: &str = "devts/absent/";
 const MAX_ABSENCE_DAYS: u64 = 14;
 /// The retention of an open record. Without a limit, a host that is gone for good would cost memory forever.
 const MAX_ABSENCE: Duration = Duration::from_secs(MAX_ABSENCE_DAYS * 24 * 3600);
@@ -47,7 +46,7 @@ impl Roster {
         let are_leavers_replaced = cluster.expected() > 0 && !is_short;
         let mut roster = Roster { is_short, ..Roster::default() };
         for node in replicas() {
-            let key = format!("{PREFIX}{}", node.id);
+            let key = format!("{ABSENCE_PREFIX}{}", node.id);
             match is_present(&node) || (node.state == NodeState::Left && are_leavers_replaced) {
                 true => roster.accounted_for.insert(key),
                 false => roster.missing.insert(key),
@@ -64,7 +63,7 @@ impl Roster {
 impl Kv {
     /// Returns the open records.
     pub(super) fn absences(&self) -> impl Iterator<Item = (&str, &Entry)> {
-        self.map.entries_after(PREFIX, None).filter(|(_, record)| is_open(record))
+        self.map.entries_after(ABSENCE_PREFIX, None).filter(|(_, record)| is_open(record))
     }
 
     pub(super) fn track_absences(cx: &mut Context<Self>) {
@@ -105,7 +104,7 @@ impl Kv {
             if roster.accounted_for.contains(&key) {
                 self.write_record(&key, UNTIL_RECEIVED, cx);
             } else if !is_awaited && self.write_record(&key, UNTIL_RECEIVED, cx) {
-                report_abandoned(&key[PREFIX.len()..], cx);
+                report_abandoned(&key[ABSENCE_PREFIX.len()..], cx);
             }
         }
     }
@@ -131,8 +130,8 @@ fn report_abandoned(node: &str, cluster: &Cluster) {
     let counted = "absent replicas for which this node stopped keeping tombstones";
     cluster.increment_counter("devts_kv_replicas_abandoned_total", counted, 1);
     let text = format_args!(
-        "no longer keeping tombstones for node {node}, which has been away for {MAX_ABSENCE_DAYS} days. It \
-         could bring deleted keys back, so let it rejoin only with an empty disk"
+        "no longer keeping tombstones for node {node}, which has been away for {MAX_ABSENCE_DAYS} days. If \
+         it returns, it may have to start with an empty directory"
     );
     warn_throttled(cluster, "devts::kv", &format!("abandoned {node}"), text);
 }

@@ -5,17 +5,21 @@ use super::handle::KvHandle;
 use super::map::KvMap;
 use super::map::rows::KEYS_PER_STEP;
 use super::node::Kv;
-use crate::limits::{Limits, WriteError};
+use super::operation::Operation;
+use crate::limits::{KEY_MAX, Limits, WriteError};
 use bytes::Bytes;
 use devts::handlers::Reply;
 use devts::{Context, Event};
 use devts_store::Stamp;
 use devts_store::internal::remote::PAGE_BYTES;
+use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// The maximum number of entries in one [`Import`]. Each takes a turn.
 const IMPORT_ENTRIES: usize = 1000;
+/// The maximum number of keys in one [`Prune`].
+const PRUNED_KEYS: usize = PAGE_BYTES / KEY_MAX;
 
 /// An entry in a backup. The section of a `Kv` is a list of these in postcard, so this schema is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,7 +27,7 @@ pub(crate) struct SavedEntry {
     pub(crate) key: String,
     value: Bytes,
     /// The wall-clock time in milliseconds at which the entry expires. A TTL keeps running while the entry is
-    /// in a backup, so that a restore does not revive expired sessions.
+    /// in a backup, so that a restore does not revive expired keys.
     expires_at: Option<u64>,
 }
 
@@ -32,12 +36,18 @@ impl SavedEntry {
         self.key.len() + self.value.len() + 32
     }
 
+    pub(crate) fn has_expired(&self, wall: Duration) -> bool {
+        self.ttl(wall) == Some(Duration::ZERO)
+    }
+
     fn ttl(&self, wall: Duration) -> Option<Duration> {
         Some(Duration::from_millis(self.expires_at?).saturating_sub(wall))
     }
 }
 
 /// Requests the entries that follow a key. The response is empty at the end of the map.
+///
+/// Reserved keys are left out. The sessions are among them, because a restore would undo their logouts.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("kv.export", codec = "cbor", reply = Vec<SavedEntry>)]
 pub(crate) struct Export {
@@ -49,7 +59,7 @@ impl Export {
         let map = kv.store();
         let wall = cx.wall();
         let mut last = None;
-        let visited = map.entries_after("", self.after.as_deref()).take(KEYS_PER_STEP);
+        let visited = map.unreserved_after("", self.after.as_deref()).take(KEYS_PER_STEP);
         let entries = visited.inspect(|(key, _)| last = Some(*key)).filter_map(|(key, entry)| {
             let value = entry.value.clone()?;
             let remaining = map.remaining_ttl(key, cx);
@@ -86,7 +96,7 @@ fn take_page(mut entries: impl Iterator<Item = SavedEntry>) -> Vec<SavedEntry> {
 #[event("kv.import", codec = "cbor", reply = Imported)]
 pub(crate) struct Import {
     entries: Vec<SavedEntry>,
-    /// Whether to overwrite the keys that have a value or a tombstone.
+    /// Whether to overwrite the keys that have a value or a tombstone, unless they were revoked.
     overwrite: bool,
     /// Has entries that are only checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -104,23 +114,36 @@ struct Trial {
 /// What the entries of a backup would add to the usage of a map.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Growth {
-    keys: usize,
+    keys: isize,
     bytes: isize,
+}
+
+impl Growth {
+    /// Returns the growth after further writes, or fails if they would exceed the limits of the map.
+    fn after<'a>(
+        self,
+        writes: impl Iterator<Item = (&'a str, Option<&'a Bytes>)>,
+        map: &KvMap,
+    ) -> Result<Growth, WriteError> {
+        let present = map.usage();
+        let mut usage = Limits {
+            entries: present.entries.saturating_add_signed(self.keys),
+            bytes: present.bytes.saturating_add_signed(self.bytes),
+        };
+        for write in writes {
+            usage = map.usage_after(usage, [write])?;
+        }
+        Ok(Growth {
+            keys: usage.entries.wrapping_sub(present.entries).cast_signed(),
+            bytes: usage.bytes.wrapping_sub(present.bytes).cast_signed(),
+        })
+    }
 }
 
 impl Trial {
     fn run(self, map: &KvMap, overwrite: bool, wall: Duration) -> Result<Growth, WriteError> {
-        let present = map.usage();
-        let mut usage = Limits {
-            entries: present.entries.saturating_add(self.earlier.keys),
-            bytes: present.bytes.saturating_add_signed(self.earlier.bytes),
-        };
         let (entries, _) = select(self.entries, map, overwrite, wall);
-        for entry in &entries {
-            usage = map.usage_after(usage, [(entry.key.as_str(), Some(&entry.value))])?;
-        }
-        let bytes = usage.bytes.wrapping_sub(present.bytes) as isize;
-        Ok(Growth { keys: usage.entries - present.entries, bytes })
+        self.earlier.after(entries.iter().map(|entry| (entry.key.as_str(), Some(&entry.value))), map)
     }
 }
 
@@ -132,14 +155,13 @@ fn select(
     wall: Duration,
 ) -> (Vec<SavedEntry>, Imported) {
     let total = entries.len();
-    entries.retain(|entry| entry.ttl(wall) != Some(Duration::ZERO));
+    entries.retain(|entry| !entry.has_expired(wall));
     let unexpired = entries.len();
-    entries.retain(|entry| overwrite || map.entry(&entry.key).is_none());
+    entries.retain(|entry| map.accepts_restore(&entry.key, overwrite));
     let imported = Imported {
-        written: entries.len() as u64,
         expired: (total - unexpired) as u64,
         kept: (unexpired - entries.len()) as u64,
-        growth: None,
+        ..Imported::default()
     };
     (entries, imported)
 }
@@ -151,6 +173,7 @@ pub(crate) struct Imported {
     pub(crate) written: u64,
     pub(crate) expired: u64,
     pub(crate) kept: u64,
+    pub(crate) deleted: u64,
     /// The result of a trial, including that of the earlier ones.
     pub(crate) growth: Option<Growth>,
 }
@@ -180,17 +203,61 @@ impl Import {
         let (entries, imported) = select(entries, map, overwrite, wall);
         async move {
             let growth = growth?;
-            let mut entries = entries.into_iter().peekable();
-            while let Some(entry) = entries.next() {
+            let selected = entries.len() as u64;
+            let restore = |entry: SavedEntry| {
                 let ttl = entry.ttl(wall);
-                let put = kv.put(entry.key, entry.value);
-                let put = if let Some(ttl) = ttl { put.ttl(ttl) } else { put };
-                // The events of one node arrive in order, so the last write confirms the earlier ones.
-                if entries.peek().is_none() { put.everywhere().await? } else { put.await? }
-            }
-            Ok(Imported { growth, ..imported })
+                Operation::Restore { key: entry.key, value: entry.value, ttl, overwrites: overwrite }
+            };
+            // A backup of 0.1.6 has sessions.
+            let written =
+                write_all(&kv.with_reserved_keys(), entries.into_iter().map(restore).collect()).await?;
+            Ok(Imported { written, kept: imported.kept + selected - written, growth, ..imported })
         }
     }
+}
+
+/// Deletes keys that a backup does not have. The response follows once they are gone on every member.
+#[derive(Clone, Debug, Serialize, Deserialize, Event)]
+#[event("kv.prune", codec = "cbor", reply = Imported)]
+pub(crate) struct Prune {
+    keys: Vec<String>,
+    /// Makes the request a trial, which deletes nothing. It is the result of the previous trial.
+    pub(crate) trial: Option<Growth>,
+}
+
+impl Prune {
+    /// Returns at least one request. A replica of 0.1.6, whose imports would undo revocations, refuses it.
+    pub(crate) fn batches(keys: &[String]) -> impl Iterator<Item = Prune> {
+        let batches = keys.chunks(PRUNED_KEYS).chain(keys.is_empty().then_some(keys));
+        batches.map(|keys| Prune { keys: keys.to_vec(), trial: None })
+    }
+
+    pub(crate) fn run(
+        self,
+        map: &KvMap,
+        kv: KvHandle,
+    ) -> impl Future<Output = Result<Imported, KvError>> + use<> {
+        let Prune { keys, trial } = self;
+        let growth = trial.map(|earlier| earlier.after(keys.iter().map(|key| (key.as_str(), None)), map));
+        async move {
+            if let Some(growth) = growth {
+                return Ok(Imported { growth: Some(growth?), ..Imported::default() });
+            }
+            let deleted =
+                write_all(&kv, keys.into_iter().map(|key| Operation::Delete { key }).collect()).await?;
+            Ok(Imported { deleted, ..Imported::default() })
+        }
+    }
+}
+
+/// Performs the operations on every member, and returns how many have had an effect.
+async fn write_all(kv: &KvHandle, mut operations: Vec<Operation>) -> Result<u64, KvError> {
+    let write = |operation| kv.write(operation, u64::from);
+    let Some(last) = operations.pop() else { return Ok(0) };
+    // Concurrent writes share their fsyncs.
+    let effects: u64 = try_join_all(operations.into_iter().map(write)).await?.into_iter().sum();
+    // The events of one node arrive in order, so the last write confirms the earlier ones.
+    Ok(effects + write(last).everywhere().await?)
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ impl Kv {
         if writes.iter().any(|write| write.entry.lifetime().is_some()) {
             record_time(cx, Some(cx.wall()));
         }
-        let confirmation = match !options.forces_fsync && self.map.defers_fsync(&writes) {
+        let confirmation = match self.map.defers_fsync(&writes) {
             true => cx.without_fsync(|cx| emit_writes(writes.clone(), options, cx))?,
             false => emit_writes(writes.clone(), options, cx)?,
         };

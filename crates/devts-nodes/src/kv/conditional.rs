@@ -27,6 +27,7 @@ impl Kv {
         ttl: Option<Duration>,
         cx: &mut Context<Self>,
     ) -> Result<bool, KvError> {
+        self.map.check_unreserved(key)?;
         self.commit_if_any(self.prepare_create(key, value, ttl, cx)?, cx)
     }
 
@@ -37,7 +38,7 @@ impl Kv {
         ttl: Option<Duration>,
         cx: &Context<Self>,
     ) -> Result<Option<Vec<Write>>, WriteError> {
-        if self.map.get(key).is_some() {
+        if self.map.value(key).is_some() {
             return Ok(None);
         }
         let stamp = self.map.backdated_stamp(key, cx.wall());
@@ -61,6 +62,7 @@ impl Kv {
         ttl: Option<Duration>,
         cx: &mut Context<Self>,
     ) -> Result<bool, KvError> {
+        self.map.check_unreserved(key)?;
         self.commit_if_any(self.prepare_update(key, value, ttl, cx)?, cx)
     }
 

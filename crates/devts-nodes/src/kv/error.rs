@@ -14,7 +14,7 @@ use std::fmt;
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum KvError {
-    /// The key or value is too long, or the map is full.
+    /// The key or value is too long, the key is reserved, or the map is full.
     Write(WriteError),
     /// This node's clock was set back. Never returned.
     #[deprecated = "no write is refused for its timestamp"]

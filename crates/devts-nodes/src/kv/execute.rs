@@ -21,10 +21,13 @@ impl Kv {
         options: WriteOptions,
         cx: &mut Context<Kv>,
     ) -> Result<(bool, Option<Replication>), KvError> {
+        if !options.may_write_reserved {
+            operation.check_unreserved(&self.map)?;
+        }
         let writes = self.prepare_operation(operation, cx)?;
         let output = match operation {
-            Operation::Delete { key } => self.map.get(key).is_some(),
-            Operation::Revoke { keys } => keys.iter().any(|key| self.map.get(key).is_some()),
+            Operation::Delete { key } => self.map.value(key).is_some(),
+            Operation::Revoke { keys } => keys.iter().any(|key| self.map.value(key).is_some()),
             _ => writes.is_some(),
         };
         if let Some(writes) = writes
@@ -51,6 +54,9 @@ impl Kv {
             Operation::Revoke { keys } => self.prepare_revoke(keys, cx).map(Some),
             Operation::Touch { key, ttl } => Ok(self.prepare_touch(key, *ttl, cx)),
             Operation::RenewIfDue { key, ttl } => Ok(self.prepare_due_renewal(key, *ttl, cx)),
+            Operation::Restore { key, value, ttl, overwrites } => {
+                self.prepare_restore(key, value.clone(), *ttl, *overwrites, cx)
+            }
         }
     }
 

@@ -4,7 +4,7 @@ use super::error::KvError;
 use super::map::{Change, KvMap};
 use super::node::Kv;
 use super::notice::Notice;
-use super::operation::Operation;
+use super::operation::{Operation, WriteOptions};
 use super::writing::{Writing, WritingIf};
 use bytes::Bytes;
 use devts::toolkit::SharedReader;
@@ -31,11 +31,12 @@ use devts::{Cluster, Feed, NodeHandle};
 pub struct KvHandle {
     pub(super) node: NodeHandle<Kv>,
     map: SharedReader<KvMap>,
+    pub(super) has_reserved_keys: bool,
 }
 
 impl From<NodeHandle<Kv>> for KvHandle {
     fn from(node: NodeHandle<Kv>) -> KvHandle {
-        KvHandle { map: node.reader(|kv| &mut kv.map), node }
+        KvHandle { map: node.reader(|kv| &mut kv.map), node, has_reserved_keys: false }
     }
 }
 
@@ -66,7 +67,11 @@ impl KvHandle {
     ///
     /// This method is cancel safe. It has no side effects.
     pub async fn get(&self, key: &str) -> Result<Option<Bytes>, KvError> {
-        self.read(key, |map, key, _| map.get(key).cloned()).await
+        let lookup: fn(&KvMap, &str, &Cluster) -> _ = match self.has_reserved_keys {
+            true => |map, key, _| map.value(key).cloned(),
+            false => |map, key, _| map.get(key).cloned(),
+        };
+        self.read(key, lookup).await
     }
 
     /// Returns all entries whose key starts with `prefix`, sorted by key, as a consistent snapshot of the
@@ -81,6 +86,7 @@ impl KvHandle {
     /// This method is cancel safe. It has no side effects.
     pub async fn scan(&self, prefix: &str) -> Result<Vec<(String, Bytes)>, KvError> {
         let prefix = prefix.to_owned();
+        let scan = if self.has_reserved_keys { scan_with_reserved } else { scan };
         Ok(self.node.with(move |kv, _| scan(kv, &prefix)).await?)
     }
 
@@ -147,7 +153,7 @@ impl KvHandle {
     ///
     /// # Errors
     ///
-    /// - [`KvError::Write`] if the key or value is too long, or the map is full.
+    /// - [`KvError::Write`] if the key or value is too long, the key is reserved, or the map is full.
     /// - [`KvError::Emit`] if the write cannot be emitted, for example because the disk is full.
     /// - [`KvError::Turn`] if the node is stopping, or if this is awaited in one of the node's own turns.
     /// - [`KvError::Unconfirmed`] if [`everywhere`](Writing::everywhere) times out. The write was applied.
@@ -184,7 +190,7 @@ impl KvHandle {
         V: Into<Bytes>,
     {
         let values = values.into_iter().map(|(key, value)| (key.into(), Some(value.into())));
-        Writing::new(&self.node, Operation::Put { values: values.collect(), ttl: None }, |_| ())
+        self.write(Operation::Put { values: values.collect(), ttl: None }, |_| ())
     }
 
     /// Deletes a key, and returns whether it had a value on this node.
@@ -203,13 +209,13 @@ impl KvHandle {
     ///
     /// # Errors
     ///
-    /// The same as [`KvHandle::put`], except that a delete never fails with [`KvError::Write`].
+    /// The same as [`KvHandle::put`], except that only a reserved key causes [`KvError::Write`].
     ///
     /// # Cancel safety
     ///
     /// The same as [`KvHandle::put`].
     pub fn delete(&self, key: &str) -> Writing<'_, bool> {
-        Writing::new(&self.node, Operation::Delete { key: key.to_owned() }, |had_value| had_value)
+        self.write(Operation::Delete { key: key.to_owned() }, |had_value| had_value)
     }
 }
 
@@ -242,7 +248,11 @@ impl KvHandle {
     ///
     /// The same as [`KvHandle::put`].
     pub fn create(&self, key: impl Into<String>, value: impl Into<Bytes>) -> WritingIf<'_> {
-        WritingIf::new(&self.node, Operation::Create { key: key.into(), value: value.into(), ttl: None })
+        WritingIf(
+            self.write(Operation::Create { key: key.into(), value: value.into(), ttl: None }, |is_applied| {
+                is_applied
+            }),
+        )
     }
 
     /// Replaces the value of a key. Returns `false`, and writes nothing, if the key has no value on this
@@ -277,7 +287,11 @@ impl KvHandle {
     ///
     /// The same as [`KvHandle::put`].
     pub fn update(&self, key: impl Into<String>, value: impl Into<Bytes>) -> WritingIf<'_> {
-        WritingIf::new(&self.node, Operation::Update { key: key.into(), value: value.into(), ttl: None })
+        WritingIf(
+            self.write(Operation::Update { key: key.into(), value: value.into(), ttl: None }, |is_applied| {
+                is_applied
+            }),
+        )
     }
 
     /// Deletes credentials atomically, and returns whether any of the keys had a value on this node.
@@ -307,7 +321,7 @@ impl KvHandle {
     /// The same as [`KvHandle::put_all`].
     pub fn revoke(&self, keys: impl IntoIterator<Item: Into<String>>) -> Writing<'_, bool> {
         let keys = keys.into_iter().map(Into::into).collect();
-        Writing::new(&self.node, Operation::Revoke { keys }, |had_value| had_value)
+        self.write(Operation::Revoke { keys }, |had_value| had_value)
     }
 }
 
@@ -367,6 +381,23 @@ impl KvHandle {
     pub fn node(&self) -> &NodeHandle<Kv> {
         &self.node
     }
+
+    /// Returns a handle that can also read and write the keys with a [reserved prefix](Kv::reserve_prefix), for
+    /// the component that owns them. They cannot be watched.
+    #[must_use]
+    pub fn with_reserved_keys(&self) -> KvHandle {
+        KvHandle { has_reserved_keys: true, ..self.clone() }
+    }
+
+    pub(super) fn write<T>(&self, operation: Operation, output: fn(bool) -> T) -> Writing<'_, T> {
+        let options = WriteOptions { may_write_reserved: self.has_reserved_keys, ..WriteOptions::default() };
+        Writing::new(&self.node, operation, options, output)
+    }
+}
+
+fn scan_with_reserved(kv: &Kv, prefix: &str) -> Vec<(String, Bytes)> {
+    let entries = kv.store().entries_after(prefix, None);
+    entries.filter_map(|(key, entry)| Some((key.to_owned(), entry.value.clone()?))).collect()
 }
 
 fn scan(kv: &Kv, prefix: &str) -> Vec<(String, Bytes)> {

@@ -2,10 +2,12 @@
 
 use super::error::KvError;
 use super::handle::KvHandle;
+use super::map::KvMap;
 use super::operation::Operation;
 use super::ttl::renewal::Renewal;
 use super::writing::Writing;
 use bytes::Bytes;
+use devts::Cluster;
 use devts::errors::EmitError;
 use std::time::Duration;
 
@@ -24,7 +26,7 @@ impl KvHandle {
     ///
     /// The same as [`KvHandle::put`].
     pub fn touch(&self, key: &str, ttl: Duration) -> Writing<'_, bool> {
-        Writing::new(&self.node, Operation::Touch { key: key.to_owned(), ttl }, |had_value| had_value)
+        self.write(Operation::Touch { key: key.to_owned(), ttl }, |had_value| had_value)
     }
 
     /// Returns the value of a key and its remaining TTL, which is `None` if the key never expires.
@@ -50,12 +52,11 @@ impl KvHandle {
     ///
     /// This method is cancel safe. It has no side effects.
     pub async fn get_with_ttl(&self, key: &str) -> Result<Option<(Bytes, Option<Duration>)>, KvError> {
-        self.read(key, |map, key, cluster| {
-            let (entry, remaining) = map.entry_with_ttl(key, cluster)?;
-            // An entry outlives its deadline until a node emits the tombstone.
-            (remaining != Some(Duration::ZERO)).then_some((entry.value.clone()?, remaining))
-        })
-        .await
+        let lookup: fn(&KvMap, &str, &Cluster) -> _ = match self.has_reserved_keys {
+            true => value_with_ttl,
+            false => |map, key, node| value_with_ttl(map, key, node).filter(|_| !map.is_reserved(key)),
+        };
+        self.read(key, lookup).await
     }
 
     /// Returns the value of a key, and keeps the key from expiring for about `ttl` (*sliding expiry*).
@@ -97,8 +98,9 @@ impl KvHandle {
     /// Keeps a key from expiring for about `ttl`, like [`get_and_renew`](KvHandle::get_and_renew). Returns
     /// `false` if the key has no value or has expired.
     ///
-    /// A call that shortens the TTL waits for [all replicas](Writing::everywhere), so that none of them keeps
-    /// a credential for longer than requested. A call that extends it never waits for another node.
+    /// A call that shortens the TTL waits for its fsync and for [all replicas](Writing::everywhere), so that
+    /// none of them keeps a credential for longer than requested. A call that extends it never waits for another
+    /// node.
     ///
     /// # Examples
     ///
@@ -121,7 +123,7 @@ impl KvHandle {
         match Renewal::choose(remaining.unwrap_or(Duration::MAX), ttl) {
             Renewal::Skip => Ok(true),
             Renewal::Extend => self.extend_ttl(key, ttl).await.map(|()| true),
-            Renewal::Shorten => self.touch(key, ttl).everywhere().await,
+            Renewal::Shorten => self.touch(key, ttl).with_fsync().everywhere().await,
         }
     }
 
@@ -142,6 +144,12 @@ impl KvHandle {
 
     /// Touches a key, unless it has expired or was renewed recently. Returns whether it did.
     fn renew_if_due(&self, key: &str, ttl: Duration) -> Writing<'_, bool> {
-        Writing::new(&self.node, Operation::RenewIfDue { key: key.to_owned(), ttl }, |is_renewed| is_renewed)
+        self.write(Operation::RenewIfDue { key: key.to_owned(), ttl }, |is_renewed| is_renewed)
     }
+}
+
+fn value_with_ttl(map: &KvMap, key: &str, node: &Cluster) -> Option<(Bytes, Option<Duration>)> {
+    let (entry, remaining) = map.entry_with_ttl(key, node)?;
+    // An entry outlives its deadline until a node emits the tombstone.
+    (remaining != Some(Duration::ZERO)).then_some((entry.value.clone()?, remaining))
 }

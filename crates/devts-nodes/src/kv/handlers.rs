@@ -1,7 +1,8 @@
 //! The `Node` implementation of `Kv`: its handlers, its snapshots and its periodic work. No handler awaits.
 
-use super::backup::{Export, Import, Imported, SavedEntry};
+use super::backup::{Export, Import, Imported, Prune, SavedEntry};
 use super::confirm::ConfirmWrite;
+use super::error::KvError;
 use super::event::{NamedWritten, Written};
 use super::map::Write;
 use super::map::deadlines::RemainingTtl;
@@ -13,7 +14,6 @@ use super::transfer::Mode;
 use super::ttl::estimates::RemainingTtlsRequest;
 use super::ttl::expiry::deadline_source;
 use super::ttl::timestamps::{DeviatingTtls, DeviatingTtlsRequest};
-use crate::limits::WriteError;
 use devts::__private::health::reply_has_applied;
 use devts::handlers::Deferred;
 use devts::toolkit::log_line;
@@ -113,15 +113,12 @@ impl Node for Kv {
 
     #[on]
     fn import(&mut self, import: Import, cx: &mut Context<Self>) -> Deferred<Imported> {
-        let (reply, deferred) = cx.defer();
-        let imported = import.run(&self.map, cx.handle().into());
-        cx.spawn(async move {
-            match imported.await {
-                Ok(imported) => reply.send(imported),
-                Err(error) => reply.fail(error),
-            }
-        });
-        deferred
+        reply_with(import.run(&self.map, cx.handle().into()), cx)
+    }
+
+    #[on]
+    fn prune(&mut self, prune: Prune, cx: &mut Context<Self>) -> Deferred<Imported> {
+        reply_with(prune.run(&self.map, cx.handle().into()), cx)
     }
 
     #[snapshot(in_background)]
@@ -130,14 +127,28 @@ impl Node for Kv {
     }
 
     #[restore(in_steps)]
-    fn restore(&mut self, snapshot: NodeSnapshot) -> Result<Option<NodeSnapshot>, WriteError> {
+    fn restore(&mut self, snapshot: NodeSnapshot) -> devts::Result<Option<NodeSnapshot>> {
         self.transfer_step(snapshot, Mode::Restore)
     }
 
     #[merge(in_steps)]
-    fn merge(&mut self, snapshot: NodeSnapshot) -> Result<Option<NodeSnapshot>, WriteError> {
+    fn merge(&mut self, snapshot: NodeSnapshot) -> devts::Result<Option<NodeSnapshot>> {
         self.transfer_step(snapshot, Mode::Merge)
     }
+}
+
+fn reply_with(
+    writes: impl Future<Output = Result<Imported, KvError>> + Send + 'static,
+    cx: &mut Context<Kv>,
+) -> Deferred<Imported> {
+    let (reply, deferred) = cx.defer();
+    cx.spawn(async move {
+        match writes.await {
+            Ok(imported) => reply.send(imported),
+            Err(error) => reply.fail(error),
+        }
+    });
+    deferred
 }
 
 impl Kv {

@@ -7,6 +7,7 @@ pub(crate) mod deadlines;
 mod policy;
 mod positions;
 pub(crate) mod quota;
+pub(crate) mod reserved;
 pub(crate) mod rows;
 pub(crate) mod table;
 pub(crate) mod tombstones;
@@ -109,6 +110,8 @@ pub struct KvMap {
     /// The greatest timestamp of an evicted tombstone. Other nodes may still have that tombstone, so new
     /// writes must be stamped later.
     pub(crate) newest_evicted: Option<Stamp>,
+    /// The same, among the deletes and revocations that were released because every replica had received them.
+    pub(crate) newest_released: Option<Stamp>,
     limits: Limits,
     bytes: usize,
     digest: u64,
@@ -120,12 +123,17 @@ impl KvMap {
         KvMap { limits, ..KvMap::default() }
     }
 
-    /// Returns the value of a key.
+    /// Returns the value of a key, unless the key is [reserved](crate::Kv::reserve_prefix).
     pub fn get(&self, key: &str) -> Option<&Bytes> {
+        self.value(key).filter(|_| !self.is_reserved(key))
+    }
+
+    /// Returns the value of any key, even of a reserved one.
+    pub(crate) fn value(&self, key: &str) -> Option<&Bytes> {
         self.entry(key)?.value.as_ref()
     }
 
-    /// Returns the current write of a key, which may be a tombstone.
+    /// Returns the current write of any key, which may be a tombstone.
     pub fn entry(&self, key: &str) -> Option<&Entry> {
         self.table.get(key).map(Slot::entry)
     }
@@ -138,7 +146,7 @@ impl KvMap {
         }
     }
 
-    /// Returns all entries whose key starts with `prefix`, sorted by key.
+    /// Returns all entries whose key starts with `prefix` and is not reserved, sorted by key.
     pub fn scan<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a Bytes)> {
         self.scan_after(prefix, None)
     }
@@ -149,11 +157,11 @@ impl KvMap {
         prefix: &'a str,
         after: Option<&'a str>,
     ) -> impl Iterator<Item = (&'a str, &'a Bytes)> {
-        self.entries_after(prefix, after).filter_map(|(key, entry)| Some((key, entry.value.as_ref()?)))
+        self.unreserved_after(prefix, after).filter_map(|(key, entry)| Some((key, entry.value.as_ref()?)))
     }
 
-    /// Like [`KvMap::scan_after`], but includes tombstones. The time for a page of these entries does not
-    /// depend on how many keys were deleted.
+    /// Like [`KvMap::scan_after`], but includes tombstones and reserved keys. The time for a page of these
+    /// entries does not depend on how many keys were deleted.
     pub fn entries_after<'a>(
         &'a self,
         prefix: &'a str,
@@ -265,7 +273,7 @@ impl KvMap {
         for (key, value) in values {
             check_lengths(key, value)?;
             let len = |value: &Bytes| key.len() + value.len();
-            let before = self.get(key).map(len);
+            let before = self.value(key).map(len);
             let after = value.map(len);
             if let Some(limits) = self.policies.quota_for(key).map(Index::limits) {
                 // A quota makes space by eviction, unless the value alone exceeds it.
@@ -277,7 +285,7 @@ impl KvMap {
             }
             grows |= after > before;
             would_be.entries =
-                would_be.entries + usize::from(after.is_some()) - usize::from(before.is_some());
+                (would_be.entries + usize::from(after.is_some())).saturating_sub(before.is_some().into());
             would_be.bytes = (would_be.bytes + after.unwrap_or(0)).saturating_sub(before.unwrap_or(0));
         }
         // Deletes and shorter values are accepted even above the limits, since they free up space. While a
@@ -307,7 +315,7 @@ impl KvMap {
     }
 
     fn describe(&self, key: String, Outcome { is_change, lost }: Outcome) -> Applied {
-        let change = is_change.then(|| Change { value: self.get(&key).cloned(), key });
+        let change = is_change.then(|| Change { value: self.value(&key).cloned(), key });
         Applied { change, lost: lost.map(|lost| *lost) }
     }
 
@@ -369,7 +377,7 @@ impl KvMap {
         if order == Ordering::Greater {
             let is_renewal = new.entry.version.is_derived() && new.entry.value == current.value;
             let is_change = !is_renewal && (new.entry.value.is_some() || current.value.is_some());
-            let outcome = Outcome { is_change, lost: conflict(key, &new.entry, current) };
+            let outcome = Outcome { is_change, lost: self.conflict(key, &new.entry, current) };
             if let Some(retention) = extended_retention(key, &new.entry, current) {
                 new.entry.set_retention(retention);
             }
@@ -378,7 +386,7 @@ impl KvMap {
         }
         // The new write has lost. A duplicate of a write that has arrived before is not reported again.
         let is_duplicate = was_seen || order == Ordering::Equal;
-        let lost = if is_duplicate { None } else { conflict(key, current, &new.entry) };
+        let lost = if is_duplicate { None } else { self.conflict(key, current, &new.entry) };
         match extended_retention(key, current, &new.entry) {
             Some(retention) => {
                 let mut tombstone = current.clone();
@@ -424,6 +432,12 @@ impl KvMap {
         Some(entry)
     }
 
+    /// Returns the lost write, unless the writer of `winner` had seen `loser` and replaced it intentionally.
+    fn conflict(&self, key: &str, winner: &Entry, loser: &Entry) -> Option<Box<Overwrote>> {
+        let overwrote = || Overwrote { key: key.to_owned(), winner: winner.clone(), loser: loser.clone() };
+        (!winner.has_seen(loser) && !self.is_reserved(key)).then(|| Box::new(overwrote()))
+    }
+
     /// Adds an entry to the digest, and to the byte count or the tombstone index.
     fn add_to_totals(&mut self, key: &str, entry: &Entry) {
         self.digest = self.digest.wrapping_add(digest(key, entry));
@@ -441,12 +455,6 @@ impl KvMap {
             None => self.tombstones.remove(key, entry),
         }
     }
-}
-
-/// Returns the lost write, unless the writer of `winner` had seen `loser` and replaced it intentionally.
-fn conflict(key: &str, winner: &Entry, loser: &Entry) -> Option<Box<Overwrote>> {
-    let overwrote = || Overwrote { key: key.to_owned(), winner: winner.clone(), loser: loser.clone() };
-    (!winner.has_seen(loser)).then(|| Box::new(overwrote()))
 }
 
 fn digest(key: &str, entry: &Entry) -> u64 {

@@ -16,7 +16,7 @@
 //! | [`staging`], [`node`], [`commit`] | the state of a node, its puts and deletes, and emitting writes |
 //! | [`conditional`], [`revocation`], [`ttl`], [`execute`] | the other writes, expiry, and running an operation |
 //! | [`eviction`], [`absence`], [`retention`] | the bounds on keys and on tombstones |
-//! | [`transfer`] | taking, restoring and merging snapshots |
+//! | [`staleness`], [`transfer`] | taking, restoring and merging snapshots |
 //! | [`writing`], [`handle`], [`backup`] | access from other tasks |
 //! | [`handlers`] | the `Node` implementation, which routes events and snapshots to all of these |
 
@@ -49,6 +49,7 @@ mod retention;
 mod revocation;
 pub(crate) mod snapshot;
 mod staging;
+mod staleness;
 mod transfer;
 pub(crate) mod ttl;
 pub(crate) mod version;

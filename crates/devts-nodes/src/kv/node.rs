@@ -62,10 +62,10 @@ pub struct KvInfo {
 /// days after a replica has gone. The map records such an absence as a tombstone under the reserved prefix
 /// `devts/absent/`. A replica that stops gracefully is not waited for if the expected number remains.
 ///
-/// If that replica, or one that was away for over 14 days, returns with writes that the others never
-/// received, the others remember only the newest 100 000 deletes, and keys that were deleted earlier can
-/// reappear. Start it with an empty directory. Warnings are logged after the 14 days, and when such keys are
-/// merged.
+/// A replica that returns later normally receives the map of the others. If it has so many unreplicated writes
+/// that the maps would have to be merged, and the others have discarded tombstones meanwhile, it fails to join
+/// or stops, and keeps its files. If its writes fit into the event history, they are delivered instead, and a
+/// key that it has written itself can reappear.
 ///
 /// If more than 100 000 keys expire while a replica is cut off, and that replica has an earlier value of such
 /// a key with a longer TTL or none, the value can reappear, with a warning.
@@ -207,7 +207,7 @@ impl Kv {
     ///
     /// # Errors
     ///
-    /// Fails if the key or value is too long, the map is full, or the event cannot be emitted. Unlike
+    /// Fails if the key is reserved, a limit is exceeded, or the event cannot be emitted. Unlike
     /// [`KvHandle::put`](crate::KvHandle::put), this does not wait when the outgoing buffer is full, but
     /// returns a [retryable](KvError::is_retryable) error. The map is unchanged after an error.
     pub fn put(
@@ -225,7 +225,8 @@ impl Kv {
     ///
     /// The same as [`Kv::put`].
     pub fn delete(&mut self, key: &str, cx: &mut Context<Self>) -> Result<bool, KvError> {
-        let had_value = self.map.get(key).is_some();
+        self.map.check_removable(key)?;
+        let had_value = self.map.value(key).is_some();
         self.commit_if_any(self.prepare_delete(key, cx)?, cx)?;
         Ok(had_value)
     }
@@ -250,7 +251,9 @@ impl Kv {
         values: impl IntoIterator<Item = (String, Option<Bytes>)>,
         cx: &mut Context<Self>,
     ) -> Result<(), KvError> {
-        self.commit(self.prepare_batch(None, values.into_iter().collect(), cx)?, cx)
+        let values = Vec::from_iter(values);
+        values.iter().try_for_each(|(key, _)| self.map.check_unreserved(key))?;
+        self.commit(self.prepare_batch(None, values, cx)?, cx)
     }
 
     /// Builds puts and deletes, with an optional TTL for the values.
@@ -315,6 +318,30 @@ impl Kv {
             copy.set_deferred_fsync(prefix, is_deferred);
         }
         self.map.set_deferred_fsync(prefix, is_deferred);
+    }
+
+    /// Reserves the keys with a prefix for one component, as the session store does with its own.
+    ///
+    /// Reads, scans, watches, notices and backups on this node then leave these keys out, and writes fail with
+    /// [`WriteError::Reserved`]. The component uses a handle from
+    /// [`with_reserved_keys`](crate::KvHandle::with_reserved_keys), or reads the [entries](KvMap::entry).
+    ///
+    /// The setting is not replicated or stored, so set it on every node, before or after it joins.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
+    /// kv.node().with(|kv, _| kv.reserve_prefix("codes/")).await?;
+    /// kv.with_reserved_keys().put("codes/ada", "1815").await?;
+    /// assert_eq!(kv.get("codes/ada").await?, None);
+    /// # Ok(()) }
+    /// ```
+    pub fn reserve_prefix(&mut self, prefix: &str) {
+        if let Some(copy) = &mut self.staging.copy {
+            copy.reserve(prefix);
+        }
+        self.map.reserve(prefix);
     }
 
     /// Streams all later changes of keys that start with `prefix`.

@@ -96,7 +96,7 @@ impl Notifier {
     /// Reports the current value of a key to its watchers.
     #[inline]
     pub(crate) fn changed(&self, map: &KvMap, key: &str) {
-        if self.changes.is_watched(key) {
+        if self.changes.is_watched(key) && !map.is_reserved(key) {
             let change = Change { key: key.to_owned(), value: map.get(key).cloned() };
             let bytes = ITEM_BYTES + key.len() + change.value.as_ref().map_or(0, Bytes::len);
             self.changes.notify(key, &change, bytes);

@@ -1,6 +1,8 @@
 //! The write operations that callers request.
 
+use super::map::KvMap;
 use super::remote::{PutRequest, PutWithTtlRequest};
+use crate::limits::WriteError;
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -21,15 +23,18 @@ pub(crate) enum Operation {
     Touch { key: String, ttl: Duration },
     /// Touches a key, unless it has expired or was renewed recently.
     RenewIfDue { key: String, ttl: Duration },
+    /// Sets a key to its value in a backup, if [the map accepts that](KvMap::accepts_restore).
+    Restore { key: String, value: Bytes, ttl: Option<Duration>, overwrites: bool },
 }
 
-/// What the caller of an [`Operation`] waits for.
-#[derive(Clone, Copy, Default)]
+/// What the caller of an [`Operation`] may write, and what it waits for.
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct WriteOptions {
     /// Whether every replica must confirm the write.
     pub(super) is_everywhere: bool,
     /// Whether the write waits for its fsync, even if that is deferred for its prefix.
     pub(super) forces_fsync: bool,
+    pub(super) may_write_reserved: bool,
 }
 
 impl From<PutRequest> for Operation {
@@ -60,7 +65,22 @@ impl Operation {
             | Operation::Update { key, .. }
             | Operation::Delete { key }
             | Operation::Touch { key, .. }
-            | Operation::RenewIfDue { key, .. } => vec![key],
+            | Operation::RenewIfDue { key, .. }
+            | Operation::Restore { key, .. } => vec![key],
+        }
+    }
+
+    /// Fails if the operation writes a reserved key.
+    pub(super) fn check_unreserved(&self, map: &KvMap) -> Result<(), WriteError> {
+        match self {
+            Operation::Put { values, .. } => values.iter().try_for_each(|(key, _)| map.check_unreserved(key)),
+            Operation::Delete { key } => map.check_removable(key),
+            Operation::Revoke { keys } => keys.iter().try_for_each(|key| map.check_removable(key)),
+            Operation::Create { key, .. }
+            | Operation::Update { key, .. }
+            | Operation::Touch { key, .. }
+            | Operation::RenewIfDue { key, .. }
+            | Operation::Restore { key, .. } => map.check_unreserved(key),
         }
     }
 

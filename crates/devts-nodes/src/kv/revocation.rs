@@ -1,15 +1,45 @@
-//! `revoke` and `rename`: the writes that remove a key which is a credential.
+//! `revoke` and `rename`, which remove a key that is a credential, and the restore, which must not undo that.
 
 use super::entry::{Entry, UNTIL_RECEIVED, UNVERIFIED};
 use super::error::KvError;
-use super::map::Write;
-use super::map::tombstones::needed_retention;
+use super::map::tombstones::{is_revocation, needed_retention};
+use super::map::{KvMap, Write};
 use super::node::Kv;
 use crate::limits::WriteError;
+use bytes::Bytes;
 use devts::Context;
 use std::time::Duration;
 
+impl KvMap {
+    /// Returns whether a restore may write a key. It never undoes a revocation, and never changes a reserved
+    /// key, such as a session in a backup of 0.1.6.
+    pub(super) fn accepts_restore(&self, key: &str, overwrites: bool) -> bool {
+        self.entry(key).is_none_or(|entry| overwrites && !is_revocation(key, entry) && !self.is_reserved(key))
+    }
+}
+
 impl Kv {
+    /// Returns `None` unless the map [accepts](KvMap::accepts_restore) the key.
+    pub(super) fn prepare_restore(
+        &self,
+        key: &str,
+        value: Bytes,
+        ttl: Option<Duration>,
+        overwrites: bool,
+        cx: &Context<Self>,
+    ) -> Result<Option<Vec<Write>>, WriteError> {
+        if !self.map.accepts_restore(key, overwrites) {
+            return Ok(None);
+        }
+        // A put would win over a revocation that has not arrived yet. It is needed only to replace another put,
+        // which is no credential, and may have rivals on other replicas.
+        match self.map.entry(key).filter(|entry| entry.value.is_some()) {
+            None => self.prepare_create(key, value, ttl, cx),
+            Some(entry) if entry.version.is_derived() => self.prepare_update(key, value, ttl, cx),
+            Some(_) => self.prepare_batch(ttl, vec![(key.to_owned(), Some(value))], cx).map(Some),
+        }
+    }
+
     /// See [`KvHandle::revoke`](crate::KvHandle::revoke).
     pub(super) fn prepare_revoke(
         &self,
@@ -48,6 +78,9 @@ impl Kv {
     ///
     /// The same as [`Kv::put`].
     pub fn rename(&mut self, from: &str, to: &str, cx: &mut Context<Self>) -> Result<bool, KvError> {
+        if self.map.is_reserved(from) != self.map.is_reserved(to) {
+            return Err(WriteError::Reserved.into());
+        }
         let Some((entry, Some(remaining))) = self.map.entry_with_ttl(from, cx) else {
             return Ok(false);
         };

@@ -17,6 +17,8 @@ pub(crate) struct NodeSnapshot {
     pub(crate) rows: Rows,
     /// The timestamp of the newest tombstone that was evicted from the map.
     pub(crate) newest_evicted: Option<Stamp>,
+    /// The same, among the deletes and revocations that were released.
+    pub(crate) newest_released: Option<Stamp>,
     /// `None` if the snapshot does not record the remaining TTLs.
     pub(crate) clocks: Option<Clocks>,
     /// Writes to apply after the rows, which may already contain them. Snapshots from before 0.1.0 keep
@@ -31,6 +33,10 @@ pub(crate) struct NodeSnapshot {
 #[derive(Clone, Debug)]
 pub(crate) enum Phase {
     Start,
+    /// Checks whether a merge would bring keys of this map back, starting at this key.
+    CheckOwnKeys(Arc<str>),
+    /// Checks the same for the rows, starting at this position.
+    CheckRows(usize),
     /// Finds the keys that are not in the snapshot, starting at this one.
     FindRemovals(Arc<str>),
     /// Sets aside the rows that change the map.
@@ -48,6 +54,7 @@ impl NodeSnapshot {
         NodeSnapshot {
             rows,
             newest_evicted,
+            newest_released: None,
             clocks,
             extra_writes: Vec::new(),
             error: None,

@@ -55,7 +55,7 @@ impl Staging {
         copy.start_countdown(key, entry.version, source, cluster);
         notifier.lost(outcome.lost);
         // Watchers see this write now, so the swap changes the key for them exactly if the write has lost.
-        if copy.get(key) == entry.value.as_ref() {
+        if copy.value(key) == entry.value.as_ref() {
             self.unannounced.remove(key.as_str());
         } else {
             self.unannounced.insert(key.as_str().into());

@@ -14,7 +14,6 @@ use super::map::table::Row;
 use super::node::Kv;
 use super::snapshot::{Clocks, Countdown, Countdowns, NodeSnapshot, Phase};
 use super::staging::Staging;
-use crate::limits::WriteError;
 use devts::toolkit::{unblock_disk, warn_throttled};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -35,7 +34,8 @@ impl Kv {
         if clocks.is_none() && !self.expiry.received.is_empty() {
             self.expiry.has_omitted_countdowns.store(true, Relaxed);
         }
-        NodeSnapshot::new(self.map.freeze(), self.map.newest_evicted, clocks)
+        let snapshot = NodeSnapshot::new(self.map.freeze(), self.map.newest_evicted, clocks);
+        NodeSnapshot { newest_released: self.map.newest_released, ..snapshot }
     }
 
     /// Takes the next step of applying a snapshot, and returns what is left to do.
@@ -43,18 +43,20 @@ impl Kv {
         &mut self,
         mut snapshot: NodeSnapshot,
         mode: Mode,
-    ) -> Result<Option<NodeSnapshot>, WriteError> {
+    ) -> devts::Result<Option<NodeSnapshot>> {
         if let Some(error) = snapshot.error {
-            return Err(error);
+            return Err(error.into());
         }
         let next = match snapshot.phase.clone() {
             Phase::Start => {
                 self.staging = Staging::default(); // a panic may have interrupted the previous snapshot
                 match mode {
                     Mode::Restore => self.find_removals(&mut snapshot, ""),
-                    Mode::Merge => self.compare_rows(&mut snapshot, mode),
+                    Mode::Merge => self.check_merge(&mut snapshot, "")?,
                 }
             }
+            Phase::CheckOwnKeys(first) => self.check_merge(&mut snapshot, &first)?,
+            Phase::CheckRows(first) => self.check_rest(&mut snapshot, first)?,
             Phase::FindRemovals(first) => self.find_removals(&mut snapshot, &first),
             Phase::Compare => self.compare_rows(&mut snapshot, mode),
             Phase::Copy(first) => {
@@ -73,6 +75,18 @@ impl Kv {
 
     fn has_readers(&self) -> bool {
         self.notifier.cluster.is_some()
+    }
+
+    /// Both checks precede the first change. A small map passes them in the step that also compares it.
+    fn check_merge(&mut self, snapshot: &mut NodeSnapshot, first: &str) -> devts::Result<Option<Phase>> {
+        match self.check_own_keys(snapshot, first)? {
+            Some(next) => Ok(Some(next)),
+            None => self.check_rest(snapshot, 0),
+        }
+    }
+
+    fn check_rest(&mut self, snapshot: &mut NodeSnapshot, first: usize) -> devts::Result<Option<Phase>> {
+        Ok(self.check_rows(snapshot, first)?.or_else(|| self.compare_rows(snapshot, Mode::Merge)))
     }
 
     fn find_removals(&mut self, snapshot: &mut NodeSnapshot, first: &str) -> Option<Phase> {
@@ -170,6 +184,7 @@ impl Kv {
             }
         }
         self.map.newest_evicted = self.map.newest_evicted.max(snapshot.newest_evicted);
+        self.map.newest_released = self.map.newest_released.max(snapshot.newest_released);
         for write in std::mem::take(&mut snapshot.extra_writes) {
             let key = self.apply_to_map(write);
             self.estimate_deadline(&key);

@@ -5,6 +5,7 @@ use super::error::KvError;
 use super::event::Written;
 use super::node::Kv;
 use super::operation::{Operation, WriteOptions};
+use devts::__private::fsync;
 use devts::NodeHandle;
 use std::fmt;
 use std::pin::Pin;
@@ -41,18 +42,13 @@ pub struct Writing<'a, T = ()> {
 type Running<'a> = Pin<Box<dyn Future<Output = Result<bool, KvError>> + Send + 'a>>;
 
 impl<'a, T> Writing<'a, T> {
-    pub(crate) fn new(
+    pub(super) fn new(
         node: &'a NodeHandle<Kv>,
         operation: Operation,
+        options: WriteOptions,
         output: fn(bool) -> T,
     ) -> Writing<'a, T> {
-        Writing {
-            node,
-            operation: Arc::new(operation),
-            options: WriteOptions::default(),
-            output,
-            running: None,
-        }
+        Writing { node, operation: Arc::new(operation), options, output, running: None }
     }
 
     /// Makes the write wait until every current replica of the map has applied it. A read on any of them then
@@ -68,6 +64,12 @@ impl<'a, T> Writing<'a, T> {
     /// write is not rolled back, and reaches that member eventually.
     pub fn everywhere(mut self) -> Writing<'a, T> {
         self.options.is_everywhere = true;
+        self
+    }
+
+    /// See [`WritingIf::with_fsync`].
+    pub(super) fn with_fsync(mut self) -> Writing<'a, T> {
+        self.options.forces_fsync = true;
         self
     }
 }
@@ -91,13 +93,9 @@ impl<'a> Writing<'a> {
 /// [`KvHandle::update`](crate::KvHandle::update) for an example.
 #[derive(Debug)]
 #[must_use = "nothing is written until this is awaited"]
-pub struct WritingIf<'a>(Writing<'a, bool>);
+pub struct WritingIf<'a>(pub(super) Writing<'a, bool>);
 
 impl<'a> WritingIf<'a> {
-    pub(crate) fn new(node: &'a NodeHandle<Kv>, operation: Operation) -> WritingIf<'a> {
-        WritingIf(Writing::new(node, operation, |is_applied| is_applied))
-    }
-
     /// Makes the key expire on all nodes after `ttl`. See [`Writing::ttl`].
     pub fn ttl(mut self, ttl: Duration) -> WritingIf<'a> {
         Arc::make_mut(&mut self.0.operation).set_ttl(ttl);
@@ -111,10 +109,9 @@ impl<'a> WritingIf<'a> {
     }
 
     /// Makes the write wait for its fsync on this node, even if its key has a prefix for which that is
-    /// [deferred](Kv::set_deferred_fsync).
-    pub fn with_fsync(mut self) -> WritingIf<'a> {
-        self.0.options.forces_fsync = true;
-        self
+    /// [deferred](Kv::set_deferred_fsync). The write is then replicated during the fsync.
+    pub fn with_fsync(self) -> WritingIf<'a> {
+        WritingIf(self.0.with_fsync())
     }
 }
 
@@ -156,11 +153,14 @@ async fn write(
     loop {
         let operation = operation.clone();
         match node.with(move |kv, cx| kv.execute_local(&operation, options, cx)).await? {
-            Ok((had_value, None)) => return Ok(had_value),
-            Ok((had_value, Some(replication))) => {
+            Ok((output, replication)) => {
+                if options.forces_fsync {
+                    fsync(node).await?;
+                }
+                let Some(replication) = replication else { return Ok(output) };
                 let unconfirmed = replication.wait(node).await;
                 return if unconfirmed.is_empty() {
-                    Ok(had_value)
+                    Ok(output)
                 } else {
                     Err(KvError::Unconfirmed(unconfirmed))
                 };

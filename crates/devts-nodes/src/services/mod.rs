@@ -37,7 +37,7 @@ const STORE_DIRECTORY: &str = "queues";
 ///
 /// | methods | node | needs a quorum | survives a restart of all instances |
 /// |---|---|---|---|
-/// | `sessions`, [`kv`](Services::kv), [`join_map`](Services::join_map) | [`Kv`] | no | yes |
+/// | `sessions`, [`kv`](Services::kv), [`join_map`](Services::join_map) | [`Kv`] | no, but sessions need half of the instances | yes |
 /// | [`rate_limiter`](Services::rate_limiter), [`presence`](Services::presence), [`subscribe`](Services::subscribe), [`publish`](Services::publish) | [`Hub`](crate::Hub) | no | no |
 /// | [`queue`](Services::queue), [`lease`](Services::lease), [`store`](Services::store) | [`Store`](crate::store::Store) with [`Queues`] | yes | yes |
 ///
@@ -261,8 +261,8 @@ impl Services {
 impl Services {
     /// Returns the eventually consistent map.
     ///
-    /// Sessions use its keys that start with `session/` or `sessions/`. Give your own keys another prefix,
-    /// and never let a client choose a whole key or list the whole map.
+    /// The prefixes `session/` and `sessions/` are [reserved](Kv::reserve_prefix) for the sessions. Reads leave
+    /// those keys out, and writes to them fail.
     pub fn kv(&self) -> &KvHandle {
         &self.handles.kv
     }
@@ -339,7 +339,7 @@ impl Services {
 
 /// # Backups, and the other nodes
 impl Services {
-    /// Returns a client that backs up and restores the sessions and every map and store of the cluster. See
+    /// Returns a client that backs up and restores every map and store of the cluster. See
     /// [`Backups`] for an example.
     #[must_use]
     pub fn backups(&self) -> Backups {

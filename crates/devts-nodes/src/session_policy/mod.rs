@@ -22,7 +22,6 @@ pub(crate) const ENDING_PREFIX: &str = "sessions/ended/";
 pub(crate) struct SessionPolicy {
     /// Defaults to the limits of the map, which were the only bound on sessions in 0.1.0.
     pub(crate) capacity: Option<Limits>,
-    pub(crate) always_fsyncs: bool,
 }
 
 impl SessionPolicy {
@@ -39,8 +38,11 @@ impl SessionPolicy {
             let limits = self.capacity.as_ref().unwrap_or(kv.store().limits()).clone();
             kv.set_quota(Quota::new(PREFIX, limits).classify(eviction::classify));
         }
-        if previous.is_none_or(|previous| previous.always_fsyncs != self.always_fsyncs) {
-            kv.set_deferred_fsync(PREFIX, !self.always_fsyncs);
+        if previous.is_none() {
+            kv.reserve_prefix(PREFIX);
+            kv.reserve_prefix(RECORD_PREFIX);
+            // Only the instance that responds to a login or a change fsyncs it at once.
+            kv.set_deferred_fsync(PREFIX, true);
         }
     }
 }

@@ -47,7 +47,7 @@ fn has_expired_before(node: &Cluster, id: Id) -> bool {
 /// Records the expired sessions when the node becomes cut off, and forgets them afterwards.
 pub(super) async fn track_expired(kv: &KvHandle) -> Result<(), KvError> {
     let expired = extension::<ExpiredBefore>(kv.node());
-    if !is_cut_off(kv.node()).await {
+    if !is_half_silent(kv.node()).await {
         *lock(&expired.0) = None;
     } else if lock(&expired.0).is_none() {
         let keys = expired_keys(kv).await?;
@@ -74,7 +74,7 @@ async fn expired_keys(kv: &KvHandle) -> Result<BTreeSet<String>, KvError> {
 }
 
 /// Returns whether at least half of the replicas have recently stopped responding.
-pub(super) async fn is_cut_off(node: &Cluster) -> bool {
+pub(super) async fn is_half_silent(node: &Cluster) -> bool {
     let Some(replicas) = replicas(node).await else { return false };
     count_silent(node, &replicas, Some(PARTITION_TIMEOUT)).await >= count_reachable(&replicas)
 }

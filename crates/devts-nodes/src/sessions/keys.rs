@@ -1,6 +1,8 @@
 //! Session ids, and the keys under which their sessions are stored.
 
+use crate::kv::map::KvMap;
 use crate::session_policy::PREFIX;
+use bytes::Bytes;
 use sha2::{Digest, Sha256};
 use std::fmt::Write;
 use tower_sessions_core::session::Id;
@@ -34,6 +36,11 @@ impl Keys {
     pub(super) fn of_plain(key: &str) -> Option<Keys> {
         Some(Keys::of(&key.strip_prefix(PREFIX)?.parse().ok()?))
     }
+}
+
+/// Like [`KvMap::scan`], which leaves the keys of the session store out.
+pub(super) fn scan<'a>(map: &'a KvMap, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a Bytes)> {
+    map.entries_after(prefix, None).filter_map(|(key, entry)| Some((key, entry.value.as_ref()?)))
 }
 
 /// Returns the first 128 bits of SHA-256 in hex. An id is random, so it needs no salt.

@@ -12,6 +12,7 @@ mod operations;
 mod pauses;
 mod search;
 mod signing;
+mod staleness;
 mod store;
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,7 @@
 //! Maps the four operations of `tower-sessions` to the writes of a `Kv`.
 
 use super::admission::{Slot, admit, once_admitted, refuse};
-use super::cut_off::{is_cut_off, may_be_missing_writes, may_exist_elsewhere};
+use super::cut_off::{is_half_silent, may_be_missing_writes, may_exist_elsewhere};
 use super::data::{BASELINE_KEY, Baseline, Data, EMPTY, StoredSession};
 use super::expiry::{date_after, ttl_until};
 use super::keys::{Keys, has_checksum, with_checksum};
@@ -13,7 +13,6 @@ use super::users::{Ending, endings, fields};
 use crate::kv::error::KvError;
 use crate::session_policy::running::flush_policy;
 use async_trait::async_trait;
-use devts::__private::health::has_stepped_aside;
 use devts::toolkit::warn_throttled;
 use std::sync::Arc;
 use std::time::Duration;
@@ -113,7 +112,8 @@ impl tower_sessions_core::SessionStore for SessionStore {
             }
             Ok(())
         };
-        deleted.await.map_err(|error| backend_error("delete", error))
+        deleted.await.map_err(|error| backend_error("delete", error))?;
+        self.check_logout_is_replicated()
     }
 }
 
@@ -132,17 +132,6 @@ impl SessionStore {
 
     fn baseline<'a>(&self, keys: &'a Keys, value: &'a str, endings: Vec<u64>) -> Baseline<'a> {
         Baseline { load_id: self.shared.unique_number(self.kv.node()), key: &keys.hashed, value, endings }
-    }
-
-    /// Logouts do not wait for an instance that has stepped aside. After an error, the client keeps its
-    /// cookie.
-    fn check_is_current(&self) -> Result<()> {
-        if has_stepped_aside(self.kv.node()) {
-            let text = "cannot use the session: this instance has stepped aside because it hung, and may be \
-                        missing logouts. Retry the request on another instance";
-            return Err(Error::Backend(text.into()));
-        }
-        Ok(())
     }
 
     /// Returns the state of a session, and the fields by which sessions have been ended.
@@ -189,10 +178,10 @@ impl SessionStore {
             }
             // A node that reconnects goes from cut off to behind to having the session. Checking in the same
             // order ensures that one of the three is seen.
-            let is_cut_off = is_in_doubt && is_cut_off(node).await;
+            let is_split = is_in_doubt && is_half_silent(node).await;
             let is_behind = node.is_catching_up();
             let current = self.read(keys).await?;
-            if current.is_some() || !(is_behind || is_cut_off) {
+            if current.is_some() || !(is_behind || is_split) {
                 return Ok(current);
             }
             if !is_behind {
@@ -266,7 +255,7 @@ impl SessionStore {
         let value = new.encode()?;
         let created = async {
             flush_policy(&self.kv).await?;
-            self.kv.create(keys.hashed, value).ttl(ttl).everywhere().await
+            self.kv.create(keys.hashed, value).ttl(ttl).with_fsync().everywhere().await
         };
         created.await.map_err(|error| backend_error("create", error))
     }
@@ -328,8 +317,7 @@ impl SessionStore {
         flush_policy(&self.kv).await.map_err(|error| backend_error("save", error))?;
         // The session may have been deleted since it was read, here or on another instance. An update loses
         // against that delete: `kv::order` explains why.
-        let update = self.kv.update(&current.found.key, new.encode()?).ttl(ttl).everywhere();
-        let update = if new.may_log_out(&current.stored) { update.with_fsync() } else { update };
+        let update = self.kv.update(&current.found.key, new.encode()?).ttl(ttl).with_fsync().everywhere();
         update.await.map_err(|error| backend_error("save", error))
     }
 

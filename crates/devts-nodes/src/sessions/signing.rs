@@ -4,6 +4,7 @@
 //! save cannot change that id. The signature tells an id that the store has issued from one that the client
 //! has chosen. It is valid for as long as its secret is in the map. A secret grants no access to any session.
 
+use super::keys::scan;
 use crate::kv::error::KvError;
 use crate::kv::handle::KvHandle;
 use bytes::Bytes;
@@ -56,7 +57,7 @@ pub(super) fn report_ignored_logout(node: &Cluster) {
 async fn secrets(kv: &KvHandle) -> Result<Vec<(Duration, Bytes)>, KvError> {
     kv.inspect(|map, node| {
         let with_ttl = |(key, secret): (&str, &Bytes)| Some((map.remaining_ttl(key, node)?, secret.clone()));
-        map.scan(SECRET_PREFIX).filter_map(with_ttl).collect()
+        scan(map, SECRET_PREFIX).filter_map(with_ttl).collect()
     })
     .await
 }

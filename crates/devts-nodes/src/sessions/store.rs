@@ -12,7 +12,6 @@ use devts::rt::Runtime;
 use serde::Serialize;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 use tower_sessions_core::session::{Id, Session};
 use tower_sessions_core::session_store::{Error, Result};
 
@@ -38,9 +37,10 @@ use tower_sessions_core::session_store::{Error, Result};
 /// - A logout (`Session::flush`, `delete` or `cycle_id`) wins over every concurrent save, also across a
 ///   partition. Saving a session that has ended succeeds and stores nothing.
 /// - A login, change or logout is visible on every reachable instance before the call returns.
-/// - With a data directory, they also survive a crash of all processes. A logout, and a change that removes a
-///   field, survives a power loss of all instances too. Other writes of the last second can be lost in that
-///   case, unless you set [`always_fsync`](SessionStore::always_fsync).
+/// - With a data directory, they are also fsynced on the instance that responds, and on the others within a second.
+///   After a power loss of all instances, the latest ones therefore return with that instance. The renewals of the
+///   last second can be lost.
+/// - Backups leave the sessions out, and a restore changes no session that the instances know.
 /// - An empty session is never created in the map. One that was emptied no longer loads, and is evicted
 ///   first.
 /// - A login succeeds even if the sessions have reached their [capacity](SessionStore::capacity).
@@ -54,31 +54,30 @@ use tower_sessions_core::session_store::{Error, Result};
 ///   or calls of `cycle_id` can displace it earlier, and a warning is logged well before that. Logouts of
 ///   sessions that an instance has never received have a [separate limit](KvHandle::revoke) of 100 000.
 ///
-/// A change that removes a field at any depth, or sets it to `null`, waits for its fsync like a logout.
-/// Setting a flag to `false` does not. Because renewals are throttled, an idle session can expire early by up
-/// to the interval between them.
+/// Because renewals are throttled, an idle session can expire early by up to the interval between them.
 ///
 /// # Unreachable instances
 ///
-/// An instance that is cut off is waited for until it is declared failed, which takes a few seconds. Until
-/// the partition heals, that instance still accepts sessions that were logged out elsewhere.
+/// An instance that is cut off is waited for until it is declared failed, which takes a few seconds. Later
+/// writes do not wait for it. An instance that has stopped or was killed normally leaves the view at once, and
+/// so delays no write. One that resumes from a pause waits three seconds for a session that it does not have.
 ///
-/// Later writes do not wait for that instance, and when it reconnects, both sides merge their logins and
-/// logouts. An instance that has stopped or was killed normally leaves the view at once, and so delays no
-/// write. An instance that resumes from a pause waits three seconds for a session that it does not have.
+/// An instance that reaches fewer than half of the [expected](devts::Builder::expect) instances may be missing
+/// logouts. It fails every operation on a session until it has reconnected and caught up, and the user keeps
+/// the cookie. A logout fails too, and has to be retried. The instance keeps serving if all missing instances
+/// are known to have exited, or if it may [start alone](devts::Builder::start_alone).
 ///
-/// For ten minutes after at least half of the instances have stopped responding, loading a missing session
-/// fails if those instances may have created or renewed it, so that the user keeps the cookie. An id that is
-/// made up, was logged out or had already expired is reported as missing, and its user can log in.
+/// If a partition leaves exactly half of the instances on each side, both keep serving, and merge their logins
+/// and logouts afterwards. For ten minutes, loading a missing session then fails if the other side may have
+/// created or renewed it, so that the user keeps the cookie. An id that is made up, was logged out or had
+/// already expired is reported as missing, and its user can log in.
 ///
 /// If a session expires during those ten minutes, or expired so long ago that the store has forgotten it, a
 /// browser that still sends its cookie gets the error too. A login that calls `flush` before anything reads
 /// the session works with any cookie, but not behind `axum-login`, which reads the session first.
 ///
-/// To take such an instance out of service instead, [make the minority
-/// stop](crate::ServicesBuilder::on_minority), or probe [`Process::ready`](devts::Process::ready) in place of
-/// `can_serve`. In both cases, losing most instances takes the whole site down. Do not probe `ready` on a
-/// platform that replaces an instance which fails the probe, such as Amazon ECS.
+/// An instance that is cut off still passes `can_serve`, because some platforms would replace the last instance
+/// that has the data. To take it out of service, [make the minority stop](crate::ServicesBuilder::on_minority).
 ///
 /// # Cookies and other crates
 ///
@@ -108,12 +107,10 @@ use tower_sessions_core::session_store::{Error, Result};
 ///   unknown key. If the session started empty and the instance does not have the secret of its signature
 ///   either, the id looks made up. The `delete` then has no effect. While an instance is catching up or
 ///   cannot reach another one, it logs such ids, and counts them in `devts_sessions_logouts_ignored_total`.
-/// - An instance needs a few seconds to notice that it is cut off. It does not notice a partition that closes
-///   or refuses its connections, because that normally means that the other processes have exited.
+/// - An instance needs a few seconds to notice that it is cut off. It does not notice a partition that both
+///   closes and refuses its connections, because that normally means that the other processes have exited.
 /// - A logout is lost if every instance that has received it loses its state. Without a data directory, that
 ///   happens if the instance that served it crashes while it is cut off.
-/// - If a process is killed before it has fsynced a login or change, its copy stays exposed to a power loss
-///   until the process restarts or the operating system flushes it.
 /// - An instance that restarts with its wall clock far ahead treats sessions as expired until it has compared
 ///   their deadlines with those of the other instances. The same holds for sessions that it has missed, if
 ///   their writer's clock was far behind.
@@ -134,7 +131,8 @@ use tower_sessions_core::session_store::{Error, Result};
 /// cannot replace the id. Start a login with `flush` or `cycle_id`.
 ///
 /// An instance that has [stepped aside](devts::Member::ready) because it hung is not waited for. It fails to
-/// load or save any session until it has received all logouts.
+/// load or save any session until it has received all logouts. So does one that is
+/// [cut off](SessionStore#unreachable-instances).
 ///
 /// Writes also fail if a live instance has not confirmed them within 10 s. The write is not rolled back in
 /// that case, and still reaches that instance.
@@ -157,9 +155,10 @@ impl SessionStore {
 
     /// With [`Services`](crate::Services), use [`Services::sessions`](crate::Services::sessions) instead.
     ///
-    /// This creates a store that keeps its sessions in `kv`. The map can hold other keys as well, unless they
-    /// start with `session/` or `sessions/`.
+    /// This creates a store that keeps its sessions in `kv`. The map can hold other keys as well. The store
+    /// [reserves](crate::Kv::reserve_prefix) the prefixes `session/` and `sessions/`.
     pub fn new(kv: KvHandle) -> SessionStore {
+        let kv = kv.with_reserved_keys();
         SessionStore { shared: Shared::of(&kv), kv, id_source: None }
     }
 
@@ -195,23 +194,6 @@ impl SessionStore {
         self
     }
 
-    /// Makes every login, change and renewal wait for an fsync on this instance, as logouts do. They then
-    /// survive a power loss of all instances at once, and take longer.
-    ///
-    /// The setting applies to all stores of this node. Use the same on every instance.
-    #[must_use]
-    pub fn always_fsync(self) -> SessionStore {
-        edit_policy(&self.kv, |policy| policy.always_fsyncs = true);
-        self
-    }
-
-    /// Has no effect, because new sessions always get hashed keys.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn rollback_window(self, _window: Duration) -> SessionStore {
-        self
-    }
-
     /// Makes the store draw the ids of new sessions from `runtime`.
     ///
     /// Use this in the simulator. `tower-sessions` draws ids from the operating system, so two runs with the
@@ -234,7 +216,7 @@ impl SessionStore {
 
     /// Returns the key of a session in the map, which contains a SHA-256 hash of the id and is safe to log.
     ///
-    /// An operator can end a session by deleting this key.
+    /// An operator can end a session by deleting this key, although it is reserved.
     ///
     /// A session that 0.1.0 or 0.1.1 has stored under its id is moved to this key in the background.
     pub fn key(id: &Id) -> String {
@@ -250,9 +232,9 @@ impl SessionStore {
     /// no session matches but one has the id in another field. There is no warning if `user` is a number that
     /// a struct has in another field than its `id`, because equal numbers are often a coincidence.
     ///
-    /// The call wins over concurrent saves and over a concurrent `cycle_id`. An instance that is cut off ends
-    /// the user's sessions once it reconnects, including those that it has created in the meantime. The call
-    /// reads every session, so limit how often a user can trigger it.
+    /// The call wins over concurrent saves and over a concurrent `cycle_id`. An unreachable instance ends the
+    /// user's sessions once it reconnects, including any that it has created in the meantime. The call reads
+    /// every session, so limit how often a user can trigger it.
     ///
     /// The record of the call is kept for 30 days more than the longest TTL of a session, so a session from
     /// an instance that was cut off for longer stays valid. The map keeps a million such records, and 32 for
@@ -275,8 +257,8 @@ impl SessionStore {
     ///
     /// # Errors
     ///
-    /// Fails with `Error::Encode` if `user` is `null` in JSON, and with `Error::Backend` if a write fails.
-    /// Some sessions may have ended by then, and the call can be repeated.
+    /// Fails with `Error::Encode` if `user` is `null` in JSON, and with `Error::Backend` if a write fails or
+    /// this instance is cut off. Some sessions may have ended by then, and the call can be repeated.
     ///
     /// Fails with `Error::Decode` if sessions store the user in a form that cannot match, such as a tuple or
     /// a struct without `id`. The sessions that do match have ended. Name the id with a JSON pointer instead.
@@ -342,6 +324,7 @@ impl SessionStore {
             end_sessions(&self.kv, &mut search, kept, number).await
         };
         let count = ended.await.map_err(|error| Error::Backend(cannot_end(error)))?;
+        self.check_logout_is_replicated()?;
         search.check(self.kv.node()).map_err(|why| Error::Decode(cannot_end(why)))?;
         Ok(count)
     }

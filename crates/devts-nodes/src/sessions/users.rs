@@ -14,7 +14,7 @@
 //! | `sessions/ended/HASH/NUMBER` | the hashed key of the session that is kept, if any |
 
 use super::data::{Data, StoredSession};
-use super::keys::{Keys, hash};
+use super::keys::{Keys, hash, scan};
 use super::search::{Search, field_value, id_text};
 use crate::kv::error::KvError;
 use crate::kv::handle::KvHandle;
@@ -63,7 +63,7 @@ pub(super) fn ending_prefix_of_session(field: &str, data: &Data) -> Option<Strin
 
 /// Returns the fields by which sessions have been ended. There are normally at most two.
 pub(super) fn fields(map: &KvMap) -> Vec<String> {
-    map.scan(FIELD_PREFIX).map(|(key, _)| key[FIELD_PREFIX.len()..].to_owned()).collect()
+    scan(map, FIELD_PREFIX).map(|(key, _)| key[FIELD_PREFIX.len()..].to_owned()).collect()
 }
 
 /// Returns the endings of the user of a session with this data.
@@ -78,7 +78,7 @@ pub(super) async fn endings(kv: &KvHandle, fields: &[String], data: &Data) -> Re
             let applies = map.remaining_ttl(key, node).is_none_or(|remaining| remaining > ENDING_GRACE);
             Some(Ending { number: key.rsplit_once('/')?.1.parse().ok()?, kept: kept.clone(), applies })
         };
-        prefixes.iter().flat_map(|prefix| map.scan(prefix)).filter_map(parse).collect()
+        prefixes.iter().flat_map(|prefix| scan(map, prefix)).filter_map(parse).collect()
     })
     .await
 }
@@ -113,7 +113,7 @@ pub(super) async fn end_sessions(
 async fn surplus_endings(kv: &KvHandle, prefix: String) -> Result<Vec<String>, KvError> {
     kv.inspect(move |map, node| {
         let age = |key| Some(map.entry(key)?.lifetime()?.saturating_sub(map.remaining_ttl(key, node)?));
-        let mut keys: Vec<&str> = map.scan(&prefix).map(|(key, _)| key).collect();
+        let mut keys: Vec<&str> = scan(map, &prefix).map(|(key, _)| key).collect();
         keys.sort_by_cached_key(|key| age(*key));
         keys.into_iter().skip(ENDINGS_PER_USER - 1).map(Into::into).collect()
     })

@@ -22,9 +22,20 @@ pub(crate) struct Three {
 
 impl Three {
     pub(crate) fn run<F: Future<Output = Result>>(test: impl FnOnce(Three) -> F) {
+        Three::run_with(false, test);
+    }
+
+    /// Like [`run`](Three::run), but a node that is cut off keeps serving sessions, as each half of an even
+    /// number of nodes does.
+    pub(crate) fn run_always_serving<F: Future<Output = Result>>(test: impl FnOnce(Three) -> F) {
+        Three::run_with(true, test);
+    }
+
+    fn run_with<F: Future<Output = Result>>(may_start_alone: bool, test: impl FnOnce(Three) -> F) {
         try_with_world(1, async |world| {
             let cluster = SimCluster::new(world, 3, move |place| {
-                devts::join(place.seeds(), Kv::default()).config(with_history(HISTORY)).expect(3).data("kv")
+                let node = devts::join(place.seeds(), Kv::default()).config(with_history(HISTORY));
+                node.expect(3).start_alone(may_start_alone).data("kv")
             });
             for (node, by_ms) in [(0, 86_400_000), (2, -86_400_000)] {
                 cluster.apply(&Fault::WallJump { node: MachineId(node), by_ms })?;
@@ -34,8 +45,9 @@ impl Three {
         });
     }
 
+    /// Returns a handle with which a test can look at the keys of the sessions too.
     pub(crate) fn kv(&self, node: usize) -> KvHandle {
-        self.cluster.node(node).expect("the node is running").into()
+        KvHandle::from(self.cluster.node(node).expect("the node is running")).with_reserved_keys()
     }
 
     pub(crate) fn isolate(&self, node: usize) -> Result {

@@ -41,8 +41,8 @@ impl Service {
     /// Writes to the map, the queue and the user's store.
     async fn fill(&self) -> Result<Services> {
         let (services, settings) = self.instance(0).await?;
-        services.kv().put("session/ada", "long").ttl(3600 * SECOND).await?;
-        services.kv().put("session/bob", "short").ttl(30 * SECOND).await?;
+        services.kv().put("token/ada", "long").ttl(3600 * SECOND).await?;
+        services.kv().put("token/bob", "short").ttl(30 * SECOND).await?;
         services.kv().put("flag", "on").everywhere().await?;
         settings.put("limit", "10").await?;
         services.queue::<String>("mail").push("ada".into()).await?;
@@ -52,7 +52,7 @@ impl Service {
     async fn assert_filled(&self) -> Result {
         for at in 0..self.0.len() {
             let (services, settings) = self.instance(at).await?;
-            assert_eq!(services.kv().get("session/ada").await?.unwrap(), "long");
+            assert_eq!(services.kv().get("token/ada").await?.unwrap(), "long");
             assert_eq!(services.kv().get("flag").await?.unwrap(), "on");
             assert_eq!(services.queue::<String>("mail").stats().await?.ready, 1);
             assert_eq!(settings.get("limit").await?.unwrap().value, "10");
@@ -77,7 +77,7 @@ fn with_service(instances: usize, test: impl AsyncFnOnce(&World, &Service) -> Re
 
 #[test]
 #[ignore = "slow"]
-fn backup_restores_sessions_jobs_and_further_stores_on_new_machines() {
+fn backup_restores_keys_jobs_and_further_stores_on_new_machines() {
     for instances in [1, 3] {
         with_service(instances, async |world, service| {
             let backup = service.fill().await?.backups().take().await?;
@@ -92,7 +92,7 @@ fn backup_restores_sessions_jobs_and_further_stores_on_new_machines() {
             let restored = services.backups().restore(&Backup::from_bytes(backup.into_bytes())?).await?;
             assert_eq!((restored.keys, restored.expired_keys), (2, 1));
             service.assert_filled().await?;
-            let ttl = services.kv().node().with(|kv, cx| kv.remaining_ttl("session/ada", cx)).await?;
+            let ttl = services.kv().node().with(|kv, cx| kv.remaining_ttl("token/ada", cx)).await?;
             assert!((3500..3540).contains(&ttl.unwrap().as_secs()), "{ttl:?}");
 
             world.sleep(SECOND).await;
@@ -147,14 +147,14 @@ fn only_replace_discards_current_data() {
         let backups = services.backups();
         let backup = backups.take().await?;
         services.kv().put("flag", "off").await?;
-        services.kv().delete("session/ada").await?;
+        services.kv().delete("token/ada").await?;
         services.queue::<String>("mail").push("later".into()).await?;
         let version = services.store().put("later", "1").await?;
 
         assert!(matches!(backups.restore(&backup).await, Err(BackupError::NotEmpty { .. })));
         let restored = backups.clone().only("kv").restore(&backup).await?;
         assert_eq!((restored.keys, restored.kept_keys, restored.skipped.len()), (0, 3, 2));
-        assert_eq!(services.kv().get("session/ada").await?, None, "a logout must stay in effect");
+        assert_eq!(services.kv().get("token/ada").await?, None, "a delete must stay in effect");
 
         backups.replace(&backup).await?;
         service.assert_filled().await?;
@@ -166,7 +166,7 @@ fn only_replace_discards_current_data() {
 
 #[test]
 #[ignore = "slow"]
-fn jobs_and_sessions_survive_the_loss_of_two_of_three_disks() {
+fn jobs_and_keys_survive_the_loss_of_two_of_three_disks() {
     for survivor in 0..3 {
         with_service(3, async |world, service| {
             service.fill().await?;

@@ -43,7 +43,7 @@ async fn write_backlog(services: &Services, prefix: &str, megabytes: usize) -> R
 }
 
 async fn has_session(services: &Services, id: Id) -> Result<bool> {
-    Ok(services.kv().get(&SessionStore::key(&id)).await?.is_some())
+    Ok(services.kv().with_reserved_keys().get(&SessionStore::key(&id)).await?.is_some())
 }
 
 impl Instances {

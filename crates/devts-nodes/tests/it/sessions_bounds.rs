@@ -36,7 +36,7 @@ impl Small {
     }
 
     fn kv(&self, node: usize) -> KvHandle {
-        self.cluster.node(node % self.cluster.len()).unwrap().into()
+        KvHandle::from(self.cluster.node(node % self.cluster.len()).unwrap()).with_reserved_keys()
     }
 
     fn session(&self, node: usize, id: Option<Id>) -> Session {
@@ -367,7 +367,7 @@ fn services_pass_the_capacity_on() -> Result {
             session.insert("csrf", "token").await?;
             session.save().await?;
         }
-        assert_eq!(services.kv().scan("session/").await?.len(), 3);
+        assert_eq!(services.kv().with_reserved_keys().scan("session/").await?.len(), 3);
         process.stop().await
     })
 }
@@ -382,7 +382,7 @@ fn policies_of_services_hold_from_the_first_moment() {
             let process = devts::Process::new(()).with_data("data").with_runtime(machine.clone());
             let builder = Services::builder().kv_config(KvConfig { limits: MAP, ..KvConfig::default() });
             let services = builder.session_capacity(capacity.clone()).start(&process).await?;
-            Result::Ok((process, services.kv().clone()))
+            Result::Ok((process, services.kv().with_reserved_keys()))
         };
         // These writes bypass the session store, which would install the policies.
         let (process, kv) = start().await?;

@@ -1,4 +1,4 @@
-//! Which writes of sessions survive a crash or a power loss, although logins and changes skip the fsync.
+//! Logins, changes and logouts survive a crash or a power loss, although only one instance fsyncs them at once.
 
 use devts::Result;
 use devts::sim::{Disk, Fault, MachineId, SimCluster, World};
@@ -100,21 +100,20 @@ impl Site {
 }
 
 #[test]
-fn logins_and_changes_wait_for_no_fsync_on_any_instance() {
+fn logins_and_changes_wait_for_the_fsync_of_one_instance() {
     Site::run(3, 0, async |site| {
-        let fsyncs = || site.all().map(|instance| site.disk(instance).counts().syncs).sum::<u64>();
+        let fsyncs = || Vec::from_iter(site.all().map(|instance| site.disk(instance).counts().syncs));
         // The creation of the tail takes fsyncs, and so does the first use of an event type.
         site.log_in_many(site.all(), 6).await?;
         site.world.sleep(SECOND).await;
         let before = fsyncs();
-        for id in site.log_in_many(site.all(), 12).await? {
+        for id in site.log_in_many(0..1, 6).await? {
             let session = site.session(0, Some(id));
             session.insert("cart", 1).await?;
             session.save().await?;
+            site.session(0, Some(id)).load().await?;
         }
-        assert_eq!(fsyncs() - before, 0);
-        site.world.sleep(SECOND).await;
-        assert_eq!(fsyncs() - before, 3);
+        assert_eq!(fsyncs(), [before[0] + 12, before[1], before[2]]);
         Ok(())
     });
 }
@@ -145,20 +144,6 @@ fn logins_survive_a_kill_of_many_instances() {
 }
 
 #[test]
-fn instance_that_lost_power_gets_its_own_logins_back() {
-    let lost_bytes = SEEDS.map(|seed| {
-        Site::run(3, seed, async |site| {
-            let ids = site.log_in_many(0..1, 10).await?;
-            site.fail(0..1, Fault::power_off)?;
-            site.start(0..1).await?;
-            assert_eq!(site.logged_in(&ids).await?, 10);
-            Ok(site.disk(0).counts().lost_bytes)
-        })
-    });
-    assert!(lost_bytes.sum::<u64>() > 0);
-}
-
-#[test]
 #[ignore = "slow"]
 fn logins_survive_a_power_loss_of_their_instance_and_a_kill_of_the_others() {
     for seed in SEEDS {
@@ -175,18 +160,15 @@ fn logins_survive_a_power_loss_of_their_instance_and_a_kill_of_the_others() {
 }
 
 #[test]
-fn power_loss_of_all_instances_loses_only_the_logins_of_the_last_second() {
-    let survivors = SEEDS.map(|seed| {
-        Site::run(3, seed, async |site| {
-            let older = site.log_in_many(site.all(), 6).await?;
-            site.world.sleep(SECOND).await;
-            let latest = site.log_in_many(site.all(), 6).await?;
+fn logins_survive_a_power_loss_of_all_instances_at_once() {
+    for (seed, instances) in SEEDS.flat_map(|seed| [(seed, 1), (seed, 3)]) {
+        Site::run(instances, seed, async |site| {
+            let ids = site.log_in_many(site.all(), 6).await?;
             site.restart_all(Fault::power_off).await?;
-            assert_eq!(site.logged_in(&older).await?, 6);
-            site.logged_in(&latest).await
-        })
-    });
-    assert!(survivors.min() < Some(6), "the power losses must be severe enough to lose a login");
+            assert_eq!(site.logged_in(&ids).await?, 6);
+            Ok(())
+        });
+    }
 }
 
 #[test]
@@ -217,37 +199,6 @@ fn logouts_and_writes_of_the_map_survive_a_power_loss_at_once() {
 }
 
 #[test]
-fn logout_in_a_nested_field_survives_a_power_loss_at_once() {
-    for seed in SEEDS {
-        Site::run(1, seed, async |site| {
-            let session = site.session(0, None);
-            for user in [Some(7), None] {
-                site.world.sleep(SECOND).await;
-                session.insert("account", serde_json::json!({"user": user})).await?;
-                session.save().await?;
-            }
-            site.restart_all(Fault::power_off).await?;
-            let account = site.session(0, session.id()).get_value("account").await?;
-            assert_eq!(account, Some(serde_json::json!({"user": null})));
-            Ok(())
-        });
-    }
-}
-
-#[test]
-fn with_always_fsync_logins_survive_a_power_loss_at_once() {
-    for seed in SEEDS {
-        Site::run(1, seed, async |site| {
-            _ = SessionStore::new(site.kv(0)).always_fsync();
-            let ids = site.log_in_many(site.all(), 6).await?;
-            site.restart_all(Fault::power_off).await?;
-            assert_eq!(site.logged_in(&ids).await?, 6);
-            Ok(())
-        });
-    }
-}
-
-#[test]
 fn confirmed_logins_survive_if_the_disk_fills_up_before_their_fsync() {
     for is_reported_at_fsync in [false, true] {
         Site::run(1, 0, async |site| {
@@ -267,12 +218,16 @@ fn confirmed_logins_survive_if_the_disk_fills_up_before_their_fsync() {
 }
 
 #[test]
-fn graceful_stop_fsyncs_the_last_logins() {
+fn graceful_stop_fsyncs_the_logins_of_other_instances() {
     for seed in SEEDS {
-        Site::run(1, seed, async |site| {
-            let ids = site.log_in_many(site.all(), 6).await?;
+        Site::run(3, seed, async |site| {
+            let ids = site.log_in_many(1..3, 6).await?;
             site.kv(0).node().stop().await?;
-            site.restart_all(Fault::power_off).await?;
+            site.fail(site.all(), Fault::power_off)?;
+            for disk in (1..3).map(|instance| site.disk(instance)) {
+                disk.list().iter().try_for_each(|name| disk.remove(name))?;
+            }
+            site.start(site.all()).await?;
             assert_eq!(site.logged_in(&ids).await?, 6);
             Ok(())
         });

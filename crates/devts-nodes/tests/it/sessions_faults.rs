@@ -90,7 +90,8 @@ where
 }
 
 fn keys(kv: &Kv) -> BTreeSet<String> {
-    kv.store().scan("").map(|(key, _)| key.to_owned()).collect()
+    let entries = kv.store().entries_after("", None);
+    entries.filter(|(_, entry)| entry.value.is_some()).map(|(key, _)| key.to_owned()).collect()
 }
 
 /// Returns a random running node, and the session of a request to it.

@@ -91,7 +91,7 @@ fn logout_wins_on_an_instance_that_has_not_received_the_session() {
 #[test]
 #[ignore = "slow"]
 fn logout_and_delete_outlast_other_deletes_while_an_instance_is_cut_off() {
-    Three::run(async |three| {
+    Three::run_always_serving(async |three| {
         let id = three.log_in(EXACT).await?;
         three.kv(EXACT).put("token", "read").ttl(TTL).everywhere().await?;
         three.isolate(AHEAD)?;
@@ -123,7 +123,7 @@ fn logout_and_delete_outlast_other_deletes_while_an_instance_is_cut_off() {
 #[test]
 #[ignore = "slow"]
 fn logout_of_a_session_that_was_not_received_outlasts_deletes_of_unknown_keys() {
-    Three::run(async |three| {
+    Three::run_always_serving(async |three| {
         three.isolate(AHEAD)?;
         let ids = [three.log_in(AHEAD).await?, three.log_in(AHEAD).await?];
         Session::new(Some(ids[0]), Arc::new(three.store(EXACT)), sliding(TTL)).flush().await?;
@@ -170,7 +170,7 @@ fn displaced_revocation_is_counted_and_logged() {
 
 #[test]
 fn logout_of_an_id_whose_secret_is_unknown_is_counted_and_logged() {
-    Three::run(async |three| {
+    Three::run_always_serving(async |three| {
         logs::capture();
         three.isolate(AHEAD)?;
         let session = Session::new(None, Arc::new(three.store(AHEAD)), sliding(TTL));

@@ -20,6 +20,7 @@ mod copy {
     mod pauses;
     mod search;
     mod signing;
+    mod staleness;
     mod store;
     mod upgrade;
     mod upkeep;

@@ -77,7 +77,7 @@ fn old_session_stays_valid_and_keeps_its_deadline_while_its_id_disappears() {
 
 #[test]
 fn logout_after_a_migration_holds_for_an_old_session_that_has_not_arrived() {
-    Three::run(async |three| {
+    Three::run_always_serving(async |three| {
         three.old_login(Id(2)).await?;
         three.isolate(BEHIND)?;
         three.old_login(OLD).await?;
@@ -149,7 +149,7 @@ fn logout_and_change_win_over_a_migration_on_the_other_side_of_a_partition() {
     let changed = Id(2);
     let old_logout = Id(3);
     for (migrating, serving) in [(AHEAD, BEHIND), (BEHIND, AHEAD)] {
-        Three::run(async |three| {
+        Three::run_always_serving(async |three| {
             three.migrate(serving).await;
             for id in [OLD, changed, old_logout] {
                 three.old_login(id).await?;

@@ -109,7 +109,7 @@ fn ending_wins_over_a_concurrent_save_and_a_concurrent_new_id() {
 
 #[test]
 fn ending_holds_for_sessions_on_an_instance_that_is_cut_off() {
-    Three::run(async |three| {
+    Three::run_always_serving(async |three| {
         let known = three.log_in(AHEAD).await?;
         three.isolate(AHEAD)?;
         let before = three.log_in(AHEAD).await?;
@@ -147,7 +147,7 @@ fn login_is_valid_on_a_replica_that_receives_it_before_the_latest_ending() {
 
 #[test]
 fn endings_on_both_sides_of_a_partition_both_hold() {
-    Three::run(async |three| {
+    Three::run_always_serving(async |three| {
         three.isolate(AHEAD)?;
         let early = three.log_in(BEHIND).await?;
         three.store(AHEAD).end_all("user", "Ada").await?;

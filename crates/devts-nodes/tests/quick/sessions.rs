@@ -1,6 +1,8 @@
 //! Tests of the session store through `tower_sessions::Session`, on simulated nodes with skewed clocks.
 
 mod cut_off;
+mod ended;
+mod privacy;
 
 use crate::kv_nodes::{AHEAD, BEHIND, EXACT, Three};
 use crate::session_requests::{TTL, sliding};
@@ -55,7 +57,7 @@ fn session_that_starts_after_a_logout_gets_a_new_id() {
 
 #[test]
 fn logout_during_a_partition_succeeds_and_wins_after_it() {
-    Three::run(async |three| {
+    Three::run_always_serving(async |three| {
         let id = three.log_in(AHEAD).await?;
         three.isolate(AHEAD)?;
         three.request(BEHIND, id).await?.flush().await?;
@@ -107,7 +109,7 @@ fn active_session_is_renewed_rarely_and_expires_when_idle() {
 #[test]
 fn request_that_only_reads_does_not_revert_a_concurrent_change() {
     for is_partitioned in [false, true] {
-        Three::run(async |three| {
+        Three::run_always_serving(async |three| {
             let id = three.log_in(AHEAD).await?;
             let reader = three.request(AHEAD, id).await?;
             if is_partitioned {

@@ -8,6 +8,10 @@ const HASH_LEN: usize = 32;
 
 /// Returns whether the session store uses keys of this form for its sessions.
 pub(crate) fn is_session_key(key: &str) -> bool {
+    is_hashed_session_key(key) || plain_session_id(key).is_some()
+}
+
+#[inline]
+pub(crate) fn is_hashed_session_key(key: &str) -> bool {
     key.strip_prefix("session/~").is_some_and(|hash| hash.len() == HASH_LEN)
-        || plain_session_id(key).is_some()
 }

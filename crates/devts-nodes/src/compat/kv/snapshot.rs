@@ -6,6 +6,7 @@
 //! | extra | write | number |
 //! |---|---|---|
 //! | the newest evicted tombstone, if any | a copy of any write of the map | the tombstone's timestamp |
+//! | the newest released tombstone, if any | the same copy again | its timestamp, which is not greater |
 //! | the origin of the countdowns, if any | a marker with the node's id | `-1 -` its wall time in ms |
 //! | one countdown per entry with a TTL, by key | a marker with the source | `-1 -` the remaining ms |
 //!
@@ -80,7 +81,8 @@ impl Serialize for NodeSnapshot {
         let states = rows
             .iter()
             .map(|(key, slot)| (&**key, BorrowedState { entry: slot.entry(), seen: slot.context() }));
-        let evicted = self.newest_evicted.and_then(|stamp| evicted_extra(stamp, &rows));
+        let stamps = [self.newest_evicted, self.newest_released].into_iter().flatten();
+        let evicted = Vec::from_iter(stamps.filter_map(|stamp| evicted_extra(stamp, &rows)));
 
         let with_ttl =
             rows.iter().filter(|(_, slot)| self.clocks.is_some() && slot.entry().lifetime().is_some());
@@ -93,7 +95,7 @@ impl Serialize for NodeSnapshot {
             let RemainingTtl { time, source } = slot.countdown(clocks?.now)?;
             Some(Marker { payload: encode_source(source), time })
         });
-        let len = evicted.iter().len() + origin.iter().len() + with_ttl.count();
+        let len = evicted.len() + origin.iter().len() + with_ttl.count();
         let markers = origin.into_iter().chain(countdowns).map(|marker| marker.encode(marker_key));
 
         let map = Snapshot(List { len: rows.len(), items: states });
@@ -102,7 +104,7 @@ impl Serialize for NodeSnapshot {
     }
 }
 
-/// Returns the extra for the newest evicted tombstone, or `None` if the map is empty.
+/// Returns the extra for the timestamp of a discarded tombstone, or `None` if the map is empty.
 fn evicted_extra<'a>(stamp: Stamp, rows: &[&'a Row]) -> Option<(BorrowedWrite<'a>, i64)> {
     let (key, slot) = rows.iter().copied().min_by_key(|(_, slot)| slot.entry().len())?;
     Some((BorrowedWrite { key, entry: slot.entry().clone() }, i64::try_from(stamp.get()).unwrap_or(i64::MAX)))
@@ -144,11 +146,14 @@ impl<'de> Deserialize<'de> for NodeSnapshot {
         let clocks = set_countdowns(&mut rows, &extras);
         let mut snapshot = NodeSnapshot { error, ..NodeSnapshot::new(Rows::new(rows), None, clocks) };
         for extra in extras {
-            // The two kinds of extras that remain need not be told apart. An age is lower than any real
+            // Rejected writes need not be told from the other extras. An age is lower than any real
             // timestamp, and applying the copy of a write again changes nothing.
             if let DecodedExtra::Other(write, number) = extra {
-                snapshot.newest_evicted =
-                    snapshot.newest_evicted.max(u64::try_from(number).ok().map(Stamp::from_raw));
+                let stamp = u64::try_from(number).ok().map(Stamp::from_raw);
+                snapshot.newest_evicted = snapshot.newest_evicted.max(stamp);
+                if snapshot.extra_writes.last() == Some(&*write) {
+                    snapshot.newest_released = stamp;
+                }
                 snapshot.extra_writes.push(*write);
             }
         }

@@ -169,3 +169,26 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn newest_released_tombstone_is_a_second_copy_of_a_write() {
+    let mut map = KvMap::default();
+    map.apply(Write { key: "c".into(), entry: put("", None) }).unwrap();
+    let without = NodeSnapshot::new(map.freeze(), Some(Stamp::at(MINUTE)), None);
+    let decode =
+        |snapshot| postcard::from_bytes::<NodeSnapshot>(&postcard::to_allocvec(snapshot).unwrap()).unwrap();
+    assert_eq!(decode(&without).newest_released, None);
+
+    let released = Some(Stamp::from_raw(7));
+    let with = NodeSnapshot {
+        newest_released: released,
+        ..NodeSnapshot::new(map.freeze(), without.newest_evicted, None)
+    };
+    let golden = [
+        "01016380808080c58bc6d10107030100000180808080c58bc6d101070302016380808080c58bc6d1010703010000808080",
+        "a61d016380808080c58bc6d10107030100000e",
+    ];
+    assert_eq!(hex(&with), golden.concat());
+    let decoded = decode(&with);
+    assert_eq!((decoded.newest_evicted, decoded.newest_released), (without.newest_evicted, released));
+}

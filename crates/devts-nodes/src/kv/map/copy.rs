@@ -32,6 +32,7 @@ impl KvMap {
     /// Replaces this map with its copy, and returns the original.
     pub(crate) fn replace_with(&mut self, mut copy: KvMap) -> KvMap {
         copy.newest_evicted = copy.newest_evicted.max(self.newest_evicted);
+        copy.newest_released = self.newest_released;
         copy.tombstones.discarded.add(self.tombstones.discarded);
         std::mem::replace(self, copy)
     }

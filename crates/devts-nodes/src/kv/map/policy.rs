@@ -1,4 +1,4 @@
-//! The table of policies by prefix: which keys have a quota, and which are confirmed before their fsync.
+//! The table of policies by prefix: which keys have a quota, are reserved, or are confirmed before their fsync.
 //!
 //! The table is local to a node, and is neither replicated nor stored.
 
@@ -11,6 +11,8 @@ pub(super) struct Policy {
     prefix: String,
     pub(super) quota: Option<Index>,
     defers_fsync: bool,
+    /// If the prefix is reserved, a key with that prefix which sorts after almost all others.
+    end_of_reservation: Option<String>,
 }
 
 /// The policies of a map, longest prefix first.
@@ -31,10 +33,15 @@ impl Policies {
     pub(super) fn edit(&mut self, prefix: &str, change: impl FnOnce(&mut Policy)) {
         let mut policy = match self.0.iter().position(|policy| policy.prefix == prefix) {
             Some(position) => self.0.remove(position),
-            None => Policy { prefix: prefix.to_owned(), quota: None, defers_fsync: false },
+            None => Policy {
+                prefix: prefix.to_owned(),
+                quota: None,
+                defers_fsync: false,
+                end_of_reservation: None,
+            },
         };
         change(&mut policy);
-        if policy.quota.is_some() || policy.defers_fsync {
+        if policy.quota.is_some() || policy.defers_fsync || policy.end_of_reservation.is_some() {
             let position = self.0.partition_point(|other| other.prefix.len() >= prefix.len());
             self.0.insert(position, policy);
         }
@@ -46,6 +53,7 @@ impl Policies {
             prefix: policy.prefix.clone(),
             quota: policy.quota.as_ref().map(Index::empty_copy),
             defers_fsync: policy.defers_fsync,
+            end_of_reservation: policy.end_of_reservation.clone(),
         };
         Policies(self.0.iter().map(copy).collect())
     }
@@ -63,12 +71,25 @@ impl Policies {
         self.quotas().find(|index| index.covers(key))
     }
 
+    /// Returns `None` unless the key is reserved.
+    #[inline]
+    pub(super) fn end_of_reservation(&self, key: &str) -> Option<&str> {
+        self.0.iter().find_map(|policy| {
+            policy.end_of_reservation.as_deref().filter(|_| key.starts_with(&policy.prefix))
+        })
+    }
+
     fn defers_fsync(&self, key: &str) -> bool {
         self.0.iter().any(|policy| policy.defers_fsync && key.starts_with(&policy.prefix))
     }
 }
 
 impl KvMap {
+    pub(crate) fn reserve(&mut self, prefix: &str) {
+        self.policies
+            .edit(prefix, |policy| policy.end_of_reservation = Some(format!("{prefix}{}", char::MAX)));
+    }
+
     pub(crate) fn set_deferred_fsync(&mut self, prefix: &str, is_deferred: bool) {
         self.policies.edit(prefix, |policy| policy.defers_fsync = is_deferred);
     }

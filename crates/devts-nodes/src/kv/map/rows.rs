@@ -43,7 +43,7 @@ impl Rows {
         }
     }
 
-    fn make_sorted(&mut self) -> &mut VecDeque<Row> {
+    pub(crate) fn make_sorted(&mut self) -> &mut VecDeque<Row> {
         if let Rows::Frozen(_) = self {
             *self = Rows::Sorted(self.sorted().into_iter().cloned().collect());
         }

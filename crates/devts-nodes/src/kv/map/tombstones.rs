@@ -61,6 +61,10 @@ impl Cause {
     }
 }
 
+pub(crate) fn is_revocation(key: &str, entry: &Entry) -> bool {
+    entry.is_delete() && (entry.retention() > Some(UNTIL_RECEIVED) || is_session_key(key))
+}
+
 /// Returns for how long the revocation of a key with this entry must be kept, or `None` if the entry is no
 /// evidence that the key has had a value. An expired value counts, because another node may have renewed it.
 pub(crate) fn needed_retention(entry: &Entry) -> Option<Duration> {
@@ -76,10 +80,7 @@ pub(crate) fn needed_retention(entry: &Entry) -> Option<Duration> {
 /// An ordinary delete must not shorten the revocation that it replaces, and a revocation is verified once it
 /// meets the value. The retention affects neither the order of writes nor the digest.
 pub(super) fn extended_retention(key: &str, winner: &Entry, loser: &Entry) -> Option<Duration> {
-    let is_revocation = |entry: &Entry| {
-        entry.is_delete() && (entry.retention() > Some(UNTIL_RECEIVED) || is_session_key(key))
-    };
-    if !winner.is_delete() || !(is_revocation(winner) || is_revocation(loser)) {
+    if !winner.is_delete() || !(is_revocation(key, winner) || is_revocation(key, loser)) {
         return None;
     }
     let needed = needed_retention(winner).max(needed_retention(loser)).unwrap_or(UNVERIFIED);
@@ -177,7 +178,11 @@ impl KvMap {
             if cause == Cause::Revoked && first.is_some_and(|(end, _)| end.stamp > Stamp::at(wall)) {
                 return;
             }
-            self.discard_first_tombstone(cause);
+            let stamp = self.discard_first_tombstone(cause);
+            // The tombstone of a rename is released within minutes, which wrong clocks can exceed.
+            if cause != Cause::Renamed {
+                self.newest_released = self.newest_released.max(stamp);
+            }
         }
     }
 

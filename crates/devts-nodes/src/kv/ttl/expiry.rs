@@ -41,7 +41,9 @@ impl Kv {
         ttl: Duration,
         cx: &mut Context<Self>,
     ) -> Result<(), KvError> {
-        self.commit(self.prepare_batch(Some(ttl), vec![(key.into(), Some(value.into()))], cx)?, cx)
+        let key = key.into();
+        self.map.check_unreserved(&key)?;
+        self.commit(self.prepare_batch(Some(ttl), vec![(key, Some(value.into()))], cx)?, cx)
     }
 
     /// Sets the TTL of a key to `ttl`, counted from now. Returns `false` if the key has no value.

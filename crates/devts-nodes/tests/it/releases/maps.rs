@@ -40,7 +40,7 @@ impl Sample {
 
     /// Checks the entries with a TTL after their deadline.
     pub(super) async fn check_expiry(&self) -> Result {
-        let kv = self.web.services.kv();
+        let kv = self.web.services.kv().with_reserved_keys();
         for batch in BATCHES {
             assert_eq!(kv.get_with_ttl(&format!("{batch}/kept")).await?, Some(("new".into(), None)));
             assert_eq!(kv.get(&format!("{batch}/expiring")).await?, None);

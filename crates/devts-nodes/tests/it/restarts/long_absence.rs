@@ -45,6 +45,18 @@ impl Replicas {
         self.overflow_history(0, "new").await
     }
 
+    /// Deletes `old`, and then more keys than a map always keeps tombstones for.
+    async fn delete_old_among_many(&self) -> Result {
+        self.kv(0).delete("old").everywhere().await?;
+        for batch in 0..101 {
+            self.world.sleep(SECOND / 10).await;
+            let keys = move || (0..1000).map(move |key| format!("{batch}/{key}"));
+            self.kv(0).put_all(keys().map(|key| (key, ""))).await?;
+            self.kv(0).node().with(move |kv, cx| kv.write(keys().map(|key| (key, None)), cx)).await??;
+        }
+        Ok(())
+    }
+
     /// Waits until departed replicas are forgotten, and tombstones that no replica needs are released.
     async fn settle(&self) {
         self.world.sleep(5 * MINUTE).await;
@@ -65,13 +77,7 @@ impl Replicas {
 fn forgotten_replica_brings_no_deleted_key_back() {
     run(3, async |replicas| {
         replicas.diverge_last(3).await?;
-        replicas.kv(0).delete("old").everywhere().await?;
-        for batch in 0..101 {
-            replicas.world.sleep(SECOND / 10).await;
-            let keys = move || (0..1000).map(move |key| format!("{batch}/{key}"));
-            replicas.kv(0).put_all(keys().map(|key| (key, ""))).await?;
-            replicas.kv(0).node().with(move |kv, cx| kv.write(keys().map(|key| (key, None)), cx)).await??;
-        }
+        replicas.delete_old_among_many().await?;
         replicas.settle().await;
         replicas.kv(2).touch("old", YEAR).await?;
         replicas.cluster.apply(&Fault::Heal)?;
@@ -125,23 +131,97 @@ fn replica_that_was_scaled_away_holds_no_tombstones_and_returns_without_removed_
     });
 }
 
-#[test]
-#[ignore = "slow"]
-fn giving_up_on_a_replica_and_its_late_return_are_logged() {
-    run(4, async |replicas| {
-        replicas.diverge_last(4).await?;
-        replicas.rename_old().await?;
+impl Replicas {
+    /// Lets the first three of four replicas give up on the last one.
+    async fn abandon_last(&self) -> Result {
         for (days, has_given_up) in [(0, false), (13, false), (2, true)] {
             for node in (0..4).map(MachineId) {
-                replicas.cluster.apply(&Fault::WallJump { node, by_ms: 1 + days * 86_400_000 })?;
+                self.cluster.apply(&Fault::WallJump { node, by_ms: 1 + days * 86_400_000 })?;
             }
-            replicas.settle().await;
+            self.settle().await;
             assert_eq!(logs::count("no longer keeping tombstones") > 0, has_given_up);
         }
-        assert_eq!(replicas.kv(0).inspect(|map, _| map.entries()).await?, 1);
+        self.settle().await;
+        Ok(())
+    }
+
+    async fn keys_of(&self, node: usize) -> Result<Vec<String>> {
+        Ok(self.kv(node).scan("").await?.into_iter().map(|(key, _)| key).collect())
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn old_disk_that_has_missed_discarded_tombstones_is_refused_and_kept() {
+    run(4, async |replicas| {
+        replicas.diverge_last(4).await?;
+        replicas.take_down(3, false).await?;
+        replicas.cluster.apply(&Fault::Heal)?;
+        replicas.delete_old_among_many().await?;
+        replicas.abandon_last().await?;
+        for _ in 0..2 {
+            replicas.cluster.start(3)?;
+            replicas.world.sleep(MINUTE).await;
+            assert_eq!(replicas.kv(0).get("old").await?, None);
+            assert!(replicas.cluster.node(3).is_none(), "the replica serves deleted keys");
+            replicas.take_down(3, false).await?;
+        }
+        let disk = replicas.cluster.machine(3).unwrap().disk();
+        assert!(disk.used() > 100_000, "the unreplicated value is gone");
+        disk.list().iter().try_for_each(|name| disk.remove(name))?;
+        replicas.start(3).await?;
+        assert_eq!(replicas.keys_of(3).await?, replicas.keys_of(0).await?);
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn running_replica_that_has_missed_discarded_tombstones_stops() {
+    run(4, async |replicas| {
+        replicas.diverge_last(4).await?;
+        replicas.delete_old_among_many().await?;
+        replicas.abandon_last().await?;
+        let last = replicas.kv(3);
         replicas.cluster.apply(&Fault::Heal)?;
         replicas.settle().await;
-        assert!(logs::count("may have been deleted") > 0);
+        assert_eq!(replicas.kv(0).get("old").await?, None);
+        let error = last.node().stopped().await.unwrap_err().to_string();
+        assert!(error.contains("Move the directory of this map away"), "{error}");
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn abandoned_replica_is_merged_if_no_tombstone_was_discarded() {
+    run(4, async |replicas| {
+        replicas.diverge_last(4).await?;
+        replicas.overflow_history(0, "new").await?;
+        replicas.abandon_last().await?;
+        replicas.cluster.apply(&Fault::Heal)?;
+        replicas.settle().await;
+        for node in 0..4 {
+            assert_eq!(replicas.keys_of(node).await?, ["new", "old", "unreplicated"]);
+        }
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn awaited_replica_is_merged_although_earlier_tombstones_were_discarded() {
+    run(3, async |replicas| {
+        replicas.delete_old_among_many().await?;
+        replicas.settle().await;
+        replicas.diverge_last(3).await?;
+        replicas.overflow_history(0, "new").await?;
+        replicas.settle().await;
+        replicas.cluster.apply(&Fault::Heal)?;
+        replicas.settle().await;
+        for node in 0..3 {
+            assert_eq!(replicas.keys_of(node).await?, ["new", "unreplicated"]);
+        }
         Ok(())
     });
 }

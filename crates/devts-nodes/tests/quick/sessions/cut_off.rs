@@ -37,7 +37,7 @@ impl Three {
 
 #[test]
 fn instance_that_is_cut_off_keeps_the_cookie_of_an_unknown_session() {
-    Three::run(async |three| {
+    Three::run_always_serving(async |three| {
         let known = three.log_in(AHEAD).await?;
         three.isolate(EXACT)?;
         let id = three.log_in(AHEAD).await?;
@@ -64,7 +64,7 @@ fn instance_that_is_cut_off_keeps_the_cookie_of_an_unknown_session() {
 
 #[test]
 fn instance_that_is_cut_off_keeps_the_cookie_of_a_session_that_was_renewed_elsewhere() {
-    Three::run(async |three| {
+    Three::run_always_serving(async |three| {
         let id = three.log_in(EXACT).await?;
         three.isolate(EXACT)?;
         three.world.sleep(TTL / 2).await;
@@ -79,7 +79,7 @@ fn instance_that_is_cut_off_keeps_the_cookie_of_a_session_that_was_renewed_elsew
 #[test]
 #[ignore = "slow"]
 fn lone_survivor_lets_users_log_in() {
-    Three::run(async |three| {
+    Three::run_always_serving(async |three| {
         let expired = three.log_in(EXACT).await?;
         three.world.sleep(TTL + 20 * SECOND).await;
         let logged_out = three.log_in(AHEAD).await?;
