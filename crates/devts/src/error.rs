@@ -98,8 +98,8 @@ impl Error {
     }
 }
 
-/// The error of a `merge` hook which has found that the node's *own* state must not be used any more. The node
-/// fails to join, or stops, and keeps its files.
+/// The error of a `merge` hook which has found that the node's *own* state must not be used any more. The
+/// node fails to join, or stops, and keeps its files.
 #[derive(Debug)]
 pub struct UnusableState(pub &'static str);
 

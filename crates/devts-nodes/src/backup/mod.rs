@@ -2,9 +2,9 @@
 //!
 //! [`Backups`] does what the commands `devts backup`, `devts restore`, `devts retire`,
 //! `devts store recover` and `devts store reinstate` do. A backup covers the maps of the [`Kv`](crate::Kv)
-//! nodes, including the named maps but without the sessions, and every [`Store`](crate::store::Store) with its
-//! map, leases and state machine, such as the job queues. It also covers the state of each of your own nodes
-//! that has a [data directory](devts::Builder::data).
+//! nodes, including the named maps but without the sessions, and every [`Store`](crate::store::Store) with
+//! its map, leases and state machine, such as the job queues. It also covers the state of each of your own
+//! nodes that has a [data directory](devts::Builder::data).
 //!
 //! # Restoring a store from its directory
 //!
@@ -61,8 +61,8 @@
 //! 1. Stop all instances.
 //! 2. In each store's directory that has a file `backup.received`, keep the set of files `replaced-ID-*` that
 //!    was modified last, according to `ls -t`. `ID` has 16 hex digits, and says nothing about the age. Move
-//!    the store's other files away, including `backup.received`. Leave `devts.cluster` and the files of a disk
-//!    machine as they are.
+//!    the store's other files away, including `backup.received`. Leave `devts.cluster` and the files of a
+//!    disk machine as they are.
 //! 3. Remove the prefix `replaced-ID-` from their names, and start the instances.
 //! 4. If an instance stops because its machine has `the data of another store`, it had installed the backup.
 //!    Move the files of its disk machine away, and start it again.

@@ -138,8 +138,8 @@ impl Backups {
     ///
     /// Each store loses all writes since the backup, and its leases are reacquired with greater fencing
     /// tokens. Each `Kv` gets the keys of the backup and loses all others, except that sessions stay as they
-    /// are and [revoked](crate::KvHandle::revoke) keys stay revoked. The states of your own nodes are replaced,
-    /// also on replicas that return later.
+    /// are and [revoked](crate::KvHandle::revoke) keys stay revoked. The states of your own nodes are
+    /// replaced, also on replicas that return later.
     ///
     /// # Errors
     ///

@@ -1,5 +1,5 @@
-//! Writes the keys of a backup to a `Kv`, after a trial has shown that they fit. A replacement first deletes the
-//! other keys, which frees their space.
+//! Writes the keys of a backup to a `Kv`, after a trial has shown that they fit. A replacement first deletes
+//! the other keys, which frees their space.
 
 use super::client::Backups;
 use super::error::BackupError;

@@ -382,8 +382,8 @@ impl KvHandle {
         &self.node
     }
 
-    /// Returns a handle that can also read and write the keys with a [reserved prefix](Kv::reserve_prefix), for
-    /// the component that owns them. They cannot be watched.
+    /// Returns a handle that can also read and write the keys with a [reserved prefix](Kv::reserve_prefix),
+    /// for the component that owns them. They cannot be watched.
     #[must_use]
     pub fn with_reserved_keys(&self) -> KvHandle {
         KvHandle { has_reserved_keys: true, ..self.clone() }

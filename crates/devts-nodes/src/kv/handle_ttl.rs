@@ -99,8 +99,8 @@ impl KvHandle {
     /// `false` if the key has no value or has expired.
     ///
     /// A call that shortens the TTL waits for its fsync and for [all replicas](Writing::everywhere), so that
-    /// none of them keeps a credential for longer than requested. A call that extends it never waits for another
-    /// node.
+    /// none of them keeps a credential for longer than requested. A call that extends it never waits for
+    /// another node.
     ///
     /// # Examples
     ///

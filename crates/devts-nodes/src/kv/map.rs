@@ -110,7 +110,8 @@ pub struct KvMap {
     /// The greatest timestamp of an evicted tombstone. Other nodes may still have that tombstone, so new
     /// writes must be stamped later.
     pub(crate) newest_evicted: Option<Stamp>,
-    /// The same, among the deletes and revocations that were released because every replica had received them.
+    /// The same, among the deletes and revocations that were released because every replica had received
+    /// them.
     pub(crate) newest_released: Option<Stamp>,
     limits: Limits,
     bytes: usize,

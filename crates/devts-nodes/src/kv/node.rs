@@ -62,10 +62,10 @@ pub struct KvInfo {
 /// days after a replica has gone. The map records such an absence as a tombstone under the reserved prefix
 /// `devts/absent/`. A replica that stops gracefully is not waited for if the expected number remains.
 ///
-/// A replica that returns later normally receives the map of the others. If it has so many unreplicated writes
-/// that the maps would have to be merged, and the others have discarded tombstones meanwhile, it fails to join
-/// or stops, and keeps its files. If its writes fit into the event history, they are delivered instead, and a
-/// key that it has written itself can reappear.
+/// A replica that returns later normally receives the map of the others. If it has so many unreplicated
+/// writes that the maps would have to be merged, and the others have discarded tombstones meanwhile, it fails
+/// to join or stops, and keeps its files. If its writes fit into the event history, they are delivered
+/// instead, and a key that it has written itself can reappear.
 ///
 /// If more than 100 000 keys expire while a replica is cut off, and that replica has an earlier value of such
 /// a key with a longer TTL or none, the value can reappear, with a warning.
@@ -322,8 +322,8 @@ impl Kv {
 
     /// Reserves the keys with a prefix for one component, as the session store does with its own.
     ///
-    /// Reads, scans, watches, notices and backups on this node then leave these keys out, and writes fail with
-    /// [`WriteError::Reserved`]. The component uses a handle from
+    /// Reads, scans, watches, notices and backups on this node then leave these keys out, and writes fail
+    /// with [`WriteError::Reserved`]. The component uses a handle from
     /// [`with_reserved_keys`](crate::KvHandle::with_reserved_keys), or reads the [entries](KvMap::entry).
     ///
     /// The setting is not replicated or stored, so set it on every node, before or after it joins.

@@ -31,8 +31,8 @@ impl Kv {
         if !self.map.accepts_restore(key, overwrites) {
             return Ok(None);
         }
-        // A put would win over a revocation that has not arrived yet. It is needed only to replace another put,
-        // which is no credential, and may have rivals on other replicas.
+        // A put would win over a revocation that has not arrived yet. It is needed only to replace another
+        // put, which is no credential, and may have rivals on other replicas.
         match self.map.entry(key).filter(|entry| entry.value.is_some()) {
             None => self.prepare_create(key, value, ttl, cx),
             Some(entry) if entry.version.is_derived() => self.prepare_update(key, value, ttl, cx),

@@ -1,9 +1,9 @@
 //! Refuses to merge two maps if one of them has missed tombstones that the other has since released.
 //!
-//! A replica releases tombstones only once every replica that it [waits for](super::absence) has them, and has
-//! delivered its own earlier writes. So if another map has an older value for a key of which this one has no
-//! trace, that map was not waited for, and its key may have been deleted. Such a key cannot be told from one
-//! that was never replicated. A merge would bring the former back, and a restore would lose the latter.
+//! A replica releases tombstones only once every replica that it [waits for](super::absence) has them, and
+//! has delivered its own earlier writes. So if another map has an older value for a key of which this one has
+//! no trace, that map was not waited for, and its key may have been deleted. Such a key cannot be told from
+//! one that was never replicated. A merge would bring the former back, and a restore would lose the latter.
 
 use super::entry::Entry;
 use super::map::KvMap;

@@ -261,8 +261,8 @@ impl Services {
 impl Services {
     /// Returns the eventually consistent map.
     ///
-    /// The prefixes `session/` and `sessions/` are [reserved](Kv::reserve_prefix) for the sessions. Reads leave
-    /// those keys out, and writes to them fail.
+    /// The prefixes `session/` and `sessions/` are [reserved](Kv::reserve_prefix) for the sessions. Reads
+    /// leave those keys out, and writes to them fail.
     pub fn kv(&self) -> &KvHandle {
         &self.handles.kv
     }

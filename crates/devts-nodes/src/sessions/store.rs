@@ -37,9 +37,9 @@ use tower_sessions_core::session_store::{Error, Result};
 /// - A logout (`Session::flush`, `delete` or `cycle_id`) wins over every concurrent save, also across a
 ///   partition. Saving a session that has ended succeeds and stores nothing.
 /// - A login, change or logout is visible on every reachable instance before the call returns.
-/// - With a data directory, they are also fsynced on the instance that responds, and on the others within a second.
-///   After a power loss of all instances, the latest ones therefore return with that instance. The renewals of the
-///   last second can be lost.
+/// - With a data directory, they are also fsynced on the instance that responds, and on the others within a
+///   second. After a power loss of all instances, the latest ones therefore return with that instance. The
+///   renewals of the last second can be lost.
 /// - Backups leave the sessions out, and a restore changes no session that the instances know.
 /// - An empty session is never created in the map. One that was emptied no longer loads, and is evicted
 ///   first.
@@ -59,25 +59,27 @@ use tower_sessions_core::session_store::{Error, Result};
 /// # Unreachable instances
 ///
 /// An instance that is cut off is waited for until it is declared failed, which takes a few seconds. Later
-/// writes do not wait for it. An instance that has stopped or was killed normally leaves the view at once, and
-/// so delays no write. One that resumes from a pause waits three seconds for a session that it does not have.
+/// writes do not wait for it. An instance that has stopped or was killed normally leaves the view at once,
+/// and so delays no write. One that resumes from a pause waits three seconds for a session that it does not
+/// have.
 ///
-/// An instance that reaches fewer than half of the [expected](devts::Builder::expect) instances may be missing
-/// logouts. It fails every operation on a session until it has reconnected and caught up, and the user keeps
-/// the cookie. A logout fails too, and has to be retried. The instance keeps serving if all missing instances
-/// are known to have exited, or if it may [start alone](devts::Builder::start_alone).
+/// An instance that reaches fewer than half of the [expected](devts::Builder::expect) instances may be
+/// missing logouts. It fails every operation on a session until it has reconnected and caught up, and the
+/// user keeps the cookie. A logout fails too, and has to be retried. The instance keeps serving if all
+/// missing instances are known to have exited, or if it may [start alone](devts::Builder::start_alone).
 ///
-/// If a partition leaves exactly half of the instances on each side, both keep serving, and merge their logins
-/// and logouts afterwards. For ten minutes, loading a missing session then fails if the other side may have
-/// created or renewed it, so that the user keeps the cookie. An id that is made up, was logged out or had
-/// already expired is reported as missing, and its user can log in.
+/// If a partition leaves exactly half of the instances on each side, both keep serving, and merge their
+/// logins and logouts afterwards. For ten minutes, loading a missing session then fails if the other side may
+/// have created or renewed it, so that the user keeps the cookie. An id that is made up, was logged out or
+/// had already expired is reported as missing, and its user can log in.
 ///
 /// If a session expires during those ten minutes, or expired so long ago that the store has forgotten it, a
 /// browser that still sends its cookie gets the error too. A login that calls `flush` before anything reads
 /// the session works with any cookie, but not behind `axum-login`, which reads the session first.
 ///
-/// An instance that is cut off still passes `can_serve`, because some platforms would replace the last instance
-/// that has the data. To take it out of service, [make the minority stop](crate::ServicesBuilder::on_minority).
+/// An instance that is cut off still passes `can_serve`, because some platforms would replace the last
+/// instance that has the data. To take it out of service, [make the minority
+/// stop](crate::ServicesBuilder::on_minority).
 ///
 /// # Cookies and other crates
 ///

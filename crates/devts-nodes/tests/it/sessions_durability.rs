@@ -1,4 +1,5 @@
-//! Logins, changes and logouts survive a crash or a power loss, although only one instance fsyncs them at once.
+//! Logins, changes and logouts survive a crash or a power loss, although only one instance fsyncs them at
+//! once.
 
 use devts::Result;
 use devts::sim::{Disk, Fault, MachineId, SimCluster, World};

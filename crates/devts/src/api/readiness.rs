@@ -19,8 +19,8 @@ pub fn has_stepped_aside(cluster: &Cluster) -> bool {
     cluster.core.condition.is_aside()
 }
 
-/// Returns whether this node reaches fewer than half of the nodes of its kind while the others may still run, or
-/// has not caught up since such a partition or a long pause. Call it before reading the node's state.
+/// Returns whether this node reaches fewer than half of the nodes of its kind while the others may still run,
+/// or has not caught up since such a partition or a long pause. Call it before reading the node's state.
 pub fn is_cut_off(cluster: &Cluster) -> bool {
     cluster.core.is_cut_off()
 }

@@ -1,7 +1,8 @@
 //! Notices when this node reaches fewer than half of the nodes of its kind, and the others may still run.
 //!
-//! Those nodes no longer wait for this one, so its state can be arbitrarily stale. Only the exit of *all* missing
-//! nodes rules that out, because one that has exited may have restarted beside one that is unreachable.
+//! Those nodes no longer wait for this one, so its state can be arbitrarily stale. Only the exit of *all*
+//! missing nodes rules that out, because one that has exited may have restarted beside one that is
+//! unreachable.
 
 use super::Driver;
 use devts_proto::engine::{ChangeKind, MemberChange};
@@ -55,7 +56,8 @@ impl Driver {
         self.compare_with_census();
     }
 
-    /// Follows the results of dials, and drops the nodes that have been replaced. Called about once per second.
+    /// Follows the results of dials, and drops the nodes that have been replaced. Called about once per
+    /// second.
     pub(super) fn review_census(&mut self, now: Instant) {
         self.note_pause(now);
         self.core.review_cut_off();

@@ -58,8 +58,8 @@ pub async fn yield_to_runtime(node: &Cluster) {
     yield_now(&node.core, true).await;
 }
 
-/// Starts the [deferred](Context::without_fsync) fsync of the events of all completed turns, and waits for it.
-/// The events are on their way to the peers meanwhile.
+/// Starts the [deferred](Context::without_fsync) fsync of the events of all completed turns, and waits for
+/// it. The events are on their way to the peers meanwhile.
 ///
 /// # Errors
 ///

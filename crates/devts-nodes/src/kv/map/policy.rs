@@ -1,4 +1,5 @@
-//! The table of policies by prefix: which keys have a quota, are reserved, or are confirmed before their fsync.
+//! The table of policies by prefix: which keys have a quota, are reserved, or are confirmed before their
+//! fsync.
 //!
 //! The table is local to a node, and is neither replicated nor stored.
 

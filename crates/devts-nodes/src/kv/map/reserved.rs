@@ -1,4 +1,5 @@
-//! Reserved keys, which belong to a component that shares the map with the program, such as the session store.
+//! Reserved keys, which belong to a component that shares the map with the program, such as the session
+//! store.
 
 use super::KvMap;
 use crate::compat::kv::logout::is_hashed_session_key;
