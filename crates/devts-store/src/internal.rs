@@ -5,6 +5,7 @@
 pub use crate::api::handle::{applied_index, urgent};
 pub use crate::api::node::store_in_process;
 pub use crate::disk_machine::engine::Trial;
+pub use crate::machine::lossless::decode_without_loss;
 pub use crate::remote::download::Download;
 pub use crate::remote::lead::LeadRequest;
 pub use crate::remote::machine::{MachineCallError, call_machine};

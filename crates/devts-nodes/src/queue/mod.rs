@@ -48,7 +48,7 @@
 //! | the handler returns [`Retry::after`] or [`Retry::at`] | runs again then, or later in a throttled backlog, without using an attempt | never |
 //! | the handler returns [`Retry::never`] | is not retried | immediately |
 //! | its worker crashes or is cut off | returns to the queue after 3 to 10 s, with backoff from the second time on | after 5 times |
-//! | the worker cannot decode it | offered again with backoff, for a newer binary | after three weeks |
+//! | the worker cannot decode it, or would [drop a field](Queue#changing-the-type) | offered again with backoff, for a newer binary | after three weeks |
 //! | it outlasts the [grace period](Queue::grace_period) of a stop | runs elsewhere immediately | never |
 //!
 //! A stop that cannot reach a quorum cannot record outcomes, and so counts as a crash. Synchronous code

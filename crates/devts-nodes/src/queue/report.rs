@@ -4,8 +4,8 @@
 
 use bytes::Bytes;
 use devts::NodeId;
-use devts::codecs::Codec;
 use devts::errors::DecodeError;
+use devts_store::internal::decode_without_loss;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -120,8 +120,9 @@ impl DeadJob {
     ///
     /// # Errors
     ///
-    /// Fails if the payload is not a `T`.
-    pub fn decode<T: DeserializeOwned>(&self) -> Result<T, DecodeError> {
-        Codec::Cbor.decode(&self.payload)
+    /// Fails if the payload is not a `T`, or has data in a field that `T` does not know. A script that
+    /// repairs dead letters would otherwise push them again without that data.
+    pub fn decode<T: Serialize + DeserializeOwned>(&self) -> Result<T, DecodeError> {
+        decode_without_loss(&self.payload)
     }
 }

@@ -35,7 +35,21 @@ use std::time::Duration;
 ///
 /// Jobs are stored as CBOR with named fields, and outlive the binary that pushed them. Give a new field
 /// `#[serde(default)]`. A worker leaves a job that it cannot decode, such as a new variant, to other workers.
-/// As usual with serde, it ignores unknown fields unless the type has `#[serde(deny_unknown_fields)]`.
+/// The same applies to a job with a field that the worker's type does not have, unless that field is `None`.
+///
+/// To remove a field while jobs may still have it, keep accepting it:
+///
+/// ```
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Mail {
+///     to: String,
+///     #[serde(default, skip_serializing)]
+///     fax: serde::de::IgnoredAny,
+/// }
+/// ```
+///
+/// serde hides the fields inside `flatten`, and inside enums with `tag` or `untagged`, so a worker cannot tell
+/// that it drops one of those. Give such an enum `#[serde(deny_unknown_fields)]`.
 pub struct Queue<T> {
     pub(super) store: StoreHandle<Queues>,
     pub(super) name: String,

@@ -6,9 +6,9 @@ use super::worker::Workers;
 use super::worker::handler::{Attempt, Handler};
 use super::worker::policy::Backoff;
 use super::worker::threads::Threads;
-use devts::codecs::Codec;
 use devts::process::Outcome;
 use devts_store::internal::attempt::MAX_DURATION;
+use devts_store::internal::decode_without_loss;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -186,7 +186,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Queue<T> {
         let handler: Handler = Box::new(move |payload, attempt| {
             let handler = handler.clone();
             Box::pin(async move {
-                let job = Codec::Cbor.decode(&payload)?;
+                let job = decode_without_loss(&payload)?;
                 Ok(handler(job, attempt).await.into_result())
             })
         });

@@ -88,6 +88,7 @@ fn queue_imports_only_the_public_api_of_the_store() {
     // `call_machine`, which is `RemoteStore::apply` or `query` with an error that need not be parsed.
     let helpers = [
         "attempt::",
+        "decode_without_loss;",
         "escape_controls",
         "hash::",
         "network::scale_timeout;",

@@ -14,6 +14,7 @@ use serde::de::{
 use std::any::type_name;
 use std::borrow::Cow;
 use std::fmt;
+use std::marker::PhantomData;
 
 type Names = &'static [&'static str];
 
@@ -31,12 +32,14 @@ pub(crate) struct Field<'a> {
     pub(crate) is_known: bool,
     /// Whether this is a variant of an enum instead, which only [`Filtered::showing_variants`] reports.
     pub(crate) is_variant: bool,
+    /// Whether the value is null, which only [`Filtered::skipping_unknown`] reports.
+    pub(crate) is_null: bool,
 }
 
 impl<'a> Field<'a> {
     /// Identifies a field that does not come from an input.
     pub(crate) fn named(parent: &'a str, name: &'a str) -> Field<'a> {
-        Field { parent, name, owner: "", depth: 0, is_known: true, is_variant: false }
+        Field { parent, name, owner: "", depth: 0, is_known: true, is_variant: false, is_null: false }
     }
 }
 
@@ -46,11 +49,20 @@ pub(crate) struct Filtered<'a, T> {
     scope: Scope<'a>,
 }
 
+/// What the callback sees.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Shown {
+    Fields,
+    /// It cannot hide the variants.
+    FieldsAndVariants,
+    /// These are skipped, whatever the callback returns.
+    UnknownFields,
+}
+
 #[derive(Clone, Copy)]
 struct Scope<'a> {
     hides: &'a dyn Fn(Field<'_>) -> bool,
-    /// Whether the callback also sees the variants of enums, which it cannot hide.
-    shows_variants: bool,
+    shown: Shown,
     parent: &'static str,
     depth: usize,
     /// The fields of the struct, or the variants of the enum, that the wrapped visitor expects.
@@ -63,12 +75,19 @@ impl<'a, T> Filtered<'a, T> {
     pub(crate) fn new(seed: T, hides: &'a dyn Fn(Field<'_>) -> bool) -> Filtered<'a, T> {
         Filtered {
             inner: seed,
-            scope: Scope { hides, shows_variants: false, parent: "", depth: 0, names: None, owner: "" },
+            scope: Scope { hides, shown: Shown::Fields, parent: "", depth: 0, names: None, owner: "" },
         }
     }
 
     pub(crate) fn showing_variants(mut self) -> Filtered<'a, T> {
-        self.scope.shows_variants = true;
+        self.scope.shown = Shown::FieldsAndVariants;
+        self
+    }
+
+    /// Skips the unknown fields, and shows only those. That includes the fields which a unit struct or a unit
+    /// variant has gained.
+    pub(crate) fn skipping_unknown(mut self) -> Filtered<'a, T> {
+        self.scope.shown = Shown::UnknownFields;
         self
     }
 }
@@ -112,9 +131,25 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Filtered<'_, D> {
         deserialize_i8() deserialize_i16() deserialize_i32() deserialize_i64() deserialize_i128()
         deserialize_u8() deserialize_u16() deserialize_u32() deserialize_u64() deserialize_u128()
         deserialize_str() deserialize_string() deserialize_bytes() deserialize_byte_buf()
-        deserialize_unit() deserialize_option() deserialize_seq() deserialize_map()
-        deserialize_unit_struct(name: &'static str) deserialize_newtype_struct(name: &'static str)
+        deserialize_option() deserialize_seq() deserialize_map() deserialize_newtype_struct(name: &'static str)
         deserialize_tuple(len: usize) deserialize_tuple_struct(name: &'static str, len: usize)
+    }
+
+    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+        if self.scope.shown != Shown::UnknownFields {
+            return self.inner.deserialize_unit(self.scope.wrap(visitor));
+        }
+        // Asked for a unit, the CBOR decoder would skip a map without showing its keys.
+        self.deserialize_struct("", &[], NoFields)?;
+        visitor.visit_unit()
+    }
+
+    fn deserialize_unit_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, D::Error> {
+        self.deserialize_unit(visitor)
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -208,12 +243,18 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Entries<'_, A> {
     type Error = A::Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
-        let Scope { hides, parent, depth, names: Some(fields), owner, .. } = self.scope else {
+        let Scope { hides, shown, parent, depth, names: Some(fields), owner, .. } = self.scope else {
             return self.map.next_key_seed(self.scope.wrap(seed));
         };
         while let Some(name) = self.map.next_key_seed(Lookup(fields))? {
             let is_known = matches!(name, Cow::Borrowed(_));
-            if hides(Field { parent, name: &name, owner, depth, is_known, is_variant: false }) {
+            let field = Field { owner, depth, is_known, ..Field::named(parent, &name) };
+            if shown == Shown::UnknownFields {
+                if !is_known {
+                    hides(Field { is_null: self.map.next_value::<Option<IgnoredAny>>()?.is_none(), ..field });
+                    continue;
+                }
+            } else if hides(field) {
                 self.map.next_value::<IgnoredAny>()?;
                 continue;
             }
@@ -248,7 +289,7 @@ impl<'a, 'de, A: EnumAccess<'de>> EnumAccess<'de> for Filtered<'a, A> {
         let mut scope = self.scope;
         let (name, variant) = self.inner.variant_seed(Lookup(scope.names.unwrap_or_default()))?;
         if let Cow::Borrowed(name) = name {
-            if scope.shows_variants {
+            if scope.shown == Shown::FieldsAndVariants {
                 (scope.hides)(Field {
                     depth: scope.depth,
                     is_variant: true,
@@ -265,7 +306,10 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Filtered<'_, A> {
     type Error = A::Error;
 
     fn unit_variant(self) -> Result<(), A::Error> {
-        self.inner.unit_variant()
+        match self.scope.shown {
+            Shown::UnknownFields => self.newtype_variant_seed(PhantomData::<()>),
+            _ => self.inner.unit_variant(),
+        }
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, A::Error> {
@@ -284,6 +328,22 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Filtered<'_, A> {
         self.inner
             .struct_variant(fields, self.scope.expecting(fields, visitor))
             .inspect_err(|_| note_failure_in(self.scope.parent))
+    }
+}
+
+/// Visits a unit as a struct without fields.
+struct NoFields;
+
+impl<'de> Visitor<'de> for NoFields {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("unit")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        // All fields are unknown, so the search for a known one skips them all.
+        map.next_key::<IgnoredAny>().map(drop)
     }
 }
 

@@ -20,6 +20,7 @@ pub(crate) mod final_state;
 pub(crate) mod format;
 mod head;
 pub(crate) mod loan;
+pub(crate) mod lossless;
 mod map_order;
 pub(crate) mod observers;
 mod occurrences;

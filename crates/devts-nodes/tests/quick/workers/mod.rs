@@ -1,6 +1,7 @@
-//! Running jobs: the children and the rounds of a job.
+//! Running jobs: their children, rounds and fields.
 
 mod children;
 mod rounds;
+mod unknown_fields;
 
 use crate::common::hosts;
