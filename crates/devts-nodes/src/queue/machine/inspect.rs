@@ -55,7 +55,26 @@ pub(crate) struct Competition {
     pub(crate) totals: Totals,
 }
 
+/// What has become of a job whose first attempt has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    /// Its second attempt has not ended.
+    Open,
+    /// It has completed, unless an operator has just deleted it.
+    Gone,
+    /// It has failed again or is dead. Or it has a key, so that it could also vanish by being replaced.
+    Inconclusive,
+}
+
 impl Queues {
+    pub(crate) fn fate(&self, queue: &str, id: JobId) -> Fate {
+        let Some(job) = self.queues.get(queue).and_then(|queue| queue.jobs.get(id)) else {
+            return Fate::Gone;
+        };
+        let is_open = job.failures <= 1 && job.key.is_empty() && !matches!(job.state, State::Dead { .. });
+        if is_open { Fate::Open } else { Fate::Inconclusive }
+    }
+
     pub(crate) fn competition(
         &self,
         queue: &str,

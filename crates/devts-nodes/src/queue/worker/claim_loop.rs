@@ -260,9 +260,9 @@ impl ClaimLoop {
     fn ended(&mut self, job: JobId, (outcome, evidence): Ending) {
         // No claim has the index 0, so only a completion has an effect without one.
         let claim = self.running.remove(&job).flatten().unwrap_or_default();
+        self.yielding.ended(&self.context, job, &outcome, evidence);
         self.reports.push(Report { job, claim, outcome });
         self.pacing.ended(job);
-        self.yielding.ended(&self.context, job, evidence);
         self.context.running.set_busy(!self.running.is_empty());
     }
 

@@ -2,6 +2,7 @@
 
 mod claim_loop;
 mod context;
+mod diagnosis;
 mod exchange;
 pub(super) mod handler;
 mod pacing;
@@ -60,7 +61,8 @@ use threads::Threads;
 /// - `cannot delete the placeholder job`: the store failed while a job that had called `push_all` was being
 ///   postponed. The queue counts one job too many for a minute, which needs no action.
 /// - `leaves its jobs to other workers`: all recent attempts on this instance have failed, while other
-///   workers complete theirs. Check what the handler needs from this host. The worker returns by itself.
+///   workers complete theirs. One of those jobs has since completed elsewhere, or this has lasted for about
+///   five minutes. Check what the handler needs from this host. The worker returns by itself.
 /// - `stopped renewing its claims`: an instance has crashed, is cut off, or has all its threads blocked. Read
 ///   the log of that instance.
 #[derive(Debug)]

@@ -149,13 +149,9 @@ impl Streak {
         }
     }
 
-    /// Returns whether a suspect worker has failed where the others succeed, once for each such failure.
-    pub(super) fn take_contrast(&mut self) -> bool {
-        let is_seen = self.is_suspect() && self.contrast == Contrast::Seen;
-        if is_seen {
-            self.contrast = Contrast::None;
-        }
-        is_seen
+    /// Returns whether a suspect worker has failed where the others succeed.
+    pub(super) fn has_contrast(&self) -> bool {
+        self.is_suspect() && self.contrast == Contrast::Seen
     }
 
     pub(super) fn permit(&mut self, competition: &Competition, now: Duration) -> Permit {

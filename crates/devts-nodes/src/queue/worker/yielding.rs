@@ -5,9 +5,11 @@
 //! [pacing](super::pacing), it affects only who claims a job and when.
 
 use super::context::Context;
+use super::diagnosis::Diagnosis;
 use super::streak::{Permit, Streak};
-use crate::queue::machine::command::{Report, RunLimits};
-use crate::queue::machine::inspect::Competition;
+use crate::queue::machine::Queues;
+use crate::queue::machine::command::{Outcome, Report, RunLimits};
+use crate::queue::machine::inspect::{Competition, Fate};
 use crate::queue::report::JobId;
 use devts_store::StoreError;
 use devts_store::internal::network::scale_timeout;
@@ -31,17 +33,21 @@ pub(super) enum Evidence {
 #[derive(Default)]
 pub(super) struct Yielding {
     streak: Option<Streak>,
+    diagnosis: Diagnosis,
 }
 
 impl Yielding {
     /// Records the end of an attempt.
-    pub(super) fn ended(&mut self, context: &Context, job: JobId, evidence: Evidence) {
+    pub(super) fn ended(&mut self, context: &Context, job: JobId, outcome: &Outcome, evidence: Evidence) {
         match evidence {
-            Evidence::Success => self.streak = None,
+            Evidence::Success => *self = Yielding::default(),
             Evidence::Failure { is_first_attempt } => {
                 let is_limited = context.policy.queue.run_limits != RunLimits::default();
                 let start = || Streak::new(scale_timeout(context.node(), OFFER), is_limited);
                 self.streak.get_or_insert_with(start).failed(job, is_first_attempt);
+                if is_first_attempt {
+                    self.diagnosis.first_attempt_ended(job, outcome, context.node().now());
+                }
             }
             Evidence::Nothing => {}
         }
@@ -57,12 +63,15 @@ impl Yielding {
             return Permit::Any;
         };
         // A read that fails must not hold up the reports and the renewals, which travel with the claims.
-        let Ok(competition) = read_competition(context, worker).await else { return Permit::Any };
+        let Ok((competition, fates)) = read_replica(context, worker, self.diagnosis.followed()).await else {
+            return Permit::Any;
+        };
         streak.observe(competition.totals);
-        if streak.take_contrast() {
-            let text = "the worker leaves its jobs to other workers, because its last attempts have all \
-                        failed while theirs complete. Unless these jobs are at fault, check what the \
-                        handler needs from this host. The worker returns by itself";
+        if let Some(evidence) = self.diagnosis.review(&fates, streak.has_contrast(), node.now()) {
+            let text = format_args!(
+                "the worker leaves its jobs to other workers, because its last attempts have all failed, and \
+                 {evidence}. Check what the handler needs from this host. The worker returns by itself"
+            );
             context.warn("yields", text);
         }
         streak.permit(&competition, node.now())
@@ -77,9 +86,17 @@ impl Yielding {
     }
 }
 
-async fn read_competition(context: &Context, worker: u64) -> Result<Competition, StoreError> {
+async fn read_replica(
+    context: &Context,
+    worker: u64,
+    followed: Vec<JobId>,
+) -> Result<(Competition, Vec<Fate>), StoreError> {
     let queue = context.queue.clone();
     let limits = context.policy.queue.run_limits;
     let time = context.store.time().await?;
-    context.store.read_local(move |queues| queues.competition(&queue, worker, limits, time)).await
+    let read = move |queues: &Queues| {
+        let fates = followed.iter().map(|job| queues.fate(&queue, *job)).collect();
+        (queues.competition(&queue, worker, limits, time), fates)
+    };
+    context.store.read_local(read).await
 }

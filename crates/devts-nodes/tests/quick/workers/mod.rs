@@ -1,6 +1,7 @@
-//! Running jobs: their children, rounds and fields.
+//! Running jobs: their children, rounds and fields, and the warning about a broken host.
 
 mod children;
+mod host_warning;
 mod rounds;
 mod unknown_fields;
 
