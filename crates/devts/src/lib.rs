@@ -385,6 +385,7 @@ pub mod __private {
     pub use crate::api::precompiled::{AnyContext, Precompiled, UntypedContext};
     pub use crate::api::returned::{Fallible, Other, Returned};
     pub use crate::api::setting::Setting;
+    pub use crate::api::task::is_cancelled;
     pub use crate::diagnostics::stats::histogram::Histogram;
     pub use crate::error::UnusableState;
     pub use crate::process::settings::DEFAULT_PORT;

@@ -141,7 +141,8 @@ impl<M: Machine> LeaseBuilder<M> {
     /// # Errors
     ///
     /// Fails if the time zone is unknown, or if the expression is invalid, never comes due, or means
-    /// different times in different cron dialects.
+    /// different times in different cron dialects. Also fails if this node already has a schedule with the
+    /// same expression and time zone on this lease.
     ///
     /// - `0 0 9 ? * 2-6` is rejected because day 2 is Monday in Quartz but Tuesday in cron. Write
     ///   `0 0 9 ? * MON-FRI`.

@@ -7,11 +7,13 @@ use crate::lease::renew::HeldLease;
 use crate::lease_state::jobs::{JobOptions, Missed};
 use crate::machine::Machine;
 use crate::schedule;
+use crate::schedule::reservation::Reservation;
 use crate::support::attempt::{MAX_DURATION, TimeLimits};
 use devts::operations::Task;
 use futures_util::future::BoxFuture;
 use std::future::Future;
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A job that runs at the times of a cron expression. Created by
@@ -45,8 +47,8 @@ use std::time::Duration;
 /// Spawn the schedules of a lease together. A new holder that has fewer of them than the previous one waits
 /// 5 s for the rest, and then logs a warning.
 ///
-/// A schedule is identified by its expression and time zone. If two jobs on one lease share both, only the
-/// first runs, and the second is recorded as skipped. Give each a lease of its own, or do both in one run.
+/// A schedule is identified by its expression and time zone. A second one that shares both is refused with
+/// [`ScheduleError::Duplicate`], until the first has been dropped or its task cancelled.
 ///
 /// # Wrong clocks
 ///
@@ -72,11 +74,12 @@ use std::time::Duration;
 ///
 /// `devts leases ADDRESS` and the live page show the outcomes. A run whose instance is down or has restarted
 /// `awaits a takeover` there. In the log, repeated skips are summarized once an hour.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 #[must_use = "a schedule does nothing until `spawn`"]
 pub struct Schedule<M: Machine = ()> {
     lease: LeaseClient,
     cron: CronSchedule,
+    reservation: Arc<Reservation>,
     options: JobOptions,
     machine: PhantomData<fn() -> M>,
 }
@@ -93,7 +96,9 @@ impl<M: Machine> Schedule<M> {
             retries: 0,
             retry_delay: Duration::from_secs(5),
         };
-        Ok(Schedule { lease, cron: CronSchedule::new(expression, zone)?, options, machine: PhantomData })
+        let cron = CronSchedule::new(expression, zone, lease.store.node().wall().as_secs())?;
+        let reservation = Reservation::new(&lease, &cron)?;
+        Ok(Schedule { lease, cron, reservation, options, machine: PhantomData })
     }
 
     /// Sets the policy for due times that passed while the job could not run. Default: [`Missed::Newest`].
@@ -155,8 +160,7 @@ impl<M: Machine> Schedule<M> {
     /// node. The former holder competes again after an exponential backoff of 1 s to 1 minute. To return an
     /// `anyhow` error from `work`, convert it with [`devts::Error::from_boxed`].
     ///
-    /// Schedules on one lease that are due in the same second run one after the other. If several have the
-    /// same expression and time zone, only one of them runs, and a warning is logged.
+    /// Schedules on one lease that are due in the same second run one after the other.
     ///
     /// Only the holder's schedules are in effect. A node logs a warning if its job cannot run because the
     /// holder uses the lease for a different schedule or for continuous work.
@@ -180,6 +184,6 @@ impl<M: Machine> Schedule<M> {
             // The call is inside the future, so that user code does not run under the job's lock.
             Box::pin(async move { work(lease, due).await })
         };
-        schedule::spawn(self.lease, self.cron, self.options, Box::new(work))
+        schedule::spawn(self.lease, self.cron, self.reservation, self.options, Box::new(work))
     }
 }

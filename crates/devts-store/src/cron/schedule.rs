@@ -45,6 +45,13 @@ pub enum ScheduleError {
     },
     /// There is no time zone with this name.
     Zone(String),
+    /// The lease already has a schedule with this expression and time zone.
+    Duplicate {
+        /// The name of the lease.
+        lease: String,
+        /// The expression and the time zone.
+        schedule: String,
+    },
 }
 
 impl fmt::Display for ScheduleError {
@@ -58,6 +65,11 @@ impl fmt::Display for ScheduleError {
             ScheduleError::Zone(zone) => {
                 write!(f, "there is no time zone {zone:?}: use a name such as \"Europe/Berlin\", or \"UTC\"")
             }
+            ScheduleError::Duplicate { lease, schedule } => write!(
+                f,
+                "cannot add the schedule {schedule:?} to the lease {lease:?} twice, because instances could not \
+                 tell the two jobs apart: give each job a lease of its own, or do both in one run"
+            ),
         }
     }
 }
@@ -74,7 +86,8 @@ pub(crate) struct CronSchedule {
 }
 
 impl CronSchedule {
-    pub(crate) fn new(expression: &str, zone: &str) -> Result<CronSchedule, ScheduleError> {
+    /// Fails unless a due time follows `now`. One that a time zone skips every year may have existed earlier.
+    pub(crate) fn new(expression: &str, zone: &str, now: u64) -> Result<CronSchedule, ScheduleError> {
         let refused = |cause: &str| ScheduleError::Expression {
             expression: expression.into(),
             cause: cause.trim_end_matches('.').into(),
@@ -90,7 +103,7 @@ impl CronSchedule {
         dialect::check(&normalized).map_err(|cause| refused(&cause))?;
         let description = format!("{normalized} {zone}");
         let times = CronSchedule { cron, zone: find_zone(jiff::tz::db(), zone)?, description };
-        times.after(0).map(|_| times).ok_or_else(|| refused("no date matches"))
+        times.after(now).map(|_| times).ok_or_else(|| refused("no date matches"))
     }
 
     fn at(&self, secs: u64) -> Option<ZonedDateTime> {
@@ -137,7 +150,7 @@ mod tests {
 
     /// Returns the due times in the 24 hours after `from`.
     fn day(expression: &str, zone: &str, from: u64) -> Vec<String> {
-        let times = CronSchedule::new(expression, zone).unwrap();
+        let times = CronSchedule::new(expression, zone, SPRING).unwrap();
         let mut all = Vec::new();
         let mut at = from;
         while let Some(due) = times.after(at).filter(|due| due.secs() <= from + 24 * 3600) {
@@ -173,7 +186,7 @@ mod tests {
 
     #[test]
     fn invalid_schedule_is_rejected_with_its_cause() {
-        let text = |expression, zone| CronSchedule::new(expression, zone).unwrap_err().to_string();
+        let text = |expression, zone| CronSchedule::new(expression, zone, SPRING).unwrap_err().to_string();
         for (expression, cause) in [
             ("0 25 * * *", "25"),
             ("0 3 * *", "fields"),
@@ -185,7 +198,7 @@ mod tests {
             assert!(text.contains(&format!("{expression:?}")) && text.contains(cause), "{text}");
         }
         assert!(text("0 3 * * *", "Europe/Berln").contains("no time zone \"Europe/Berln\""));
-        assert_eq!(CronSchedule::new("@daily", "").unwrap_err(), ScheduleError::Zone(String::new()));
+        assert_eq!(CronSchedule::new("@daily", "", SPRING).unwrap_err(), ScheduleError::Zone(String::new()));
     }
 
     #[test]
@@ -196,7 +209,7 @@ mod tests {
 
     /// Returns the first three due times of 2026, which starts on a Thursday.
     fn first_three(expression: &str) -> Vec<String> {
-        let times = CronSchedule::new(expression, "UTC").unwrap();
+        let times = CronSchedule::new(expression, "UTC", SPRING).unwrap();
         let all = std::iter::successors(times.after(1_767_225_600), |due| times.after(due.secs()));
         all.take(3).map(|due| due.to_string()[5..16].to_owned()).collect()
     }
@@ -246,7 +259,7 @@ mod tests {
             ("0 9 */2 * 1-5", "both"),
             ("0 9 1 * */2", "both"),
         ] {
-            let text = CronSchedule::new(expression, "UTC").unwrap_err().to_string();
+            let text = CronSchedule::new(expression, "UTC", SPRING).unwrap_err().to_string();
             assert!(text.contains(cause), "{text}");
         }
     }

@@ -8,6 +8,7 @@ mod clock;
 mod conflict;
 mod ledger;
 mod recorded_attempt;
+pub(crate) mod reservation;
 mod scheduler;
 mod skipped;
 mod watch;
@@ -17,13 +18,23 @@ use crate::lease::{LeaseClient, RETRY_DELAY};
 use crate::lease_state::jobs::{JobOptions, JobWork, ScheduledJob};
 use crate::support::attempt::first;
 use devts::operations::Task;
+use reservation::Reservation;
+use std::sync::Arc;
 
 /// Starts the task that competes for the lease, and runs `work` at each due time while this node holds it.
-pub(crate) fn spawn(lease: LeaseClient, cron: CronSchedule, options: JobOptions, work: JobWork) -> Task {
+pub(crate) fn spawn(
+    lease: LeaseClient,
+    cron: CronSchedule,
+    reservation: Arc<Reservation>,
+    options: JobOptions,
+    work: JobWork,
+) -> Task {
     let (job, alive) = ScheduledJob::new(cron, options, work);
     let node = lease.store.node().clone();
+    let held = reservation.clone();
     let task = async move {
         let _alive = alive;
+        let _reservation = held;
         let node = lease.store.node();
         let name = lease.name().to_owned();
         let registered = job.clone();
@@ -44,5 +55,7 @@ pub(crate) fn spawn(lease: LeaseClient, cron: CronSchedule, options: JobOptions,
         }
     };
     // The task renews its lease for as long as the node runs, so it must not join the caller's trace.
-    devts::traces::untraced(|| node.spawn(task))
+    let task = devts::traces::untraced(|| node.spawn(task));
+    reservation.spawned(&task);
+    task
 }

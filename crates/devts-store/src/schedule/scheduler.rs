@@ -25,8 +25,6 @@ const SKEW: u64 = 60;
 /// The retry delay doubles at most this often.
 const DOUBLINGS: u32 = 6;
 
-const DUPLICATE: &str = "the same schedule was spawned more than once on this lease";
-
 /// A job, its due time, and the number of the attempt.
 type NextAttempt = (Arc<ScheduledJob>, u64, u32);
 
@@ -336,15 +334,8 @@ impl Scheduler {
                 let record = RunRecord::skipped(due, due, 1, MISSED);
                 self.ledger.runs.add(record.clone());
                 self.log_skipped(record);
-            } else if schedules.contains(schedule) {
-                self.ledger.runs.add(RunRecord::skipped(due, due, 1, DUPLICATE));
-                let name = self.lease.client().name();
-                let text = format!(
-                    "several jobs of the lease {name:?} have the schedule {schedule:?}, and only one of them runs. \
-                     If they are different jobs, give each its own lease"
-                );
-                self.lease.client().warn("duplicate", text);
-            } else {
+            } else if !schedules.contains(schedule) {
+                // A job that has just been cancelled can still be listed beside its replacement.
                 schedules.push(schedule.clone());
             }
         }

@@ -403,21 +403,6 @@ fn all_schedules_on_one_lease_run_until_they_are_cancelled() {
 }
 
 #[test]
-fn schedule_that_is_spawned_twice_runs_once_and_records_the_other_as_skipped() {
-    simulate(1, |run| async move {
-        let attempts = Attempts::default();
-        for _ in 0..2 {
-            spawn(&run, 0, schedule(&run, 0, NIGHTLY), 1, &attempts);
-        }
-        at(&run, 30).await;
-        assert_eq!(due_times(&attempts), [20]);
-        assert_eq!(logs::count("only one of them runs"), 1);
-        assert_eq!(totals(&runs(&run).await), [1, 0, 0, 1]);
-        Ok(())
-    });
-}
-
-#[test]
 #[ignore = "slow"]
 fn changed_expression_applies_from_the_handover() {
     simulate(3, |run| async move {

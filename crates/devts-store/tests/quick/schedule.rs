@@ -186,3 +186,59 @@ fn each_due_time_runs_at_most_once_under_faults() {
         sim.eventually("the job runs", Duration::from_secs(60), move || done.with(|done| done.len() > 10));
     });
 }
+
+#[test]
+fn equal_schedule_on_the_same_lease_is_refused_until_the_first_is_gone() {
+    Scripted::on(1, start_single_node).within(100, async move |run| {
+        let again = || store_on(&run, 0).lease("job").schedule(" */10 *  * * * *", "UTC");
+        let unspawned = every_ten(&run, "job");
+        let error = again().unwrap_err().to_string();
+        assert!(error.contains("\"job\"") && error.contains("a lease of its own"), "{error}");
+        drop(unspawned);
+
+        let done = Shared::<Vec<(&str, u64)>>::default();
+        let spawn = |schedule: Schedule, name| {
+            let done = done.clone();
+            schedule.spawn(async move |_lease, due| {
+                done.with(|done| done.push((name, second(&due))));
+                Ok(())
+            })
+        };
+        let first = spawn(again()?, "first");
+        at(&run, 15).await;
+        assert!(again().is_err());
+        drop(every_ten(&run, "other job"));
+        first.cancel();
+        spawn(again()?, "second");
+        at(&run, 35).await;
+        assert_eq!(done.get(), [("first", 10), ("second", 20), ("second", 30)]);
+        Ok(())
+    });
+}
+
+#[test]
+fn different_expressions_for_the_same_times_all_run() {
+    Scripted::on(1, start_single_node).within(100, async move |run| {
+        let done = Shared::<Vec<u64>>::default();
+        for expression in ["*/10 * * * * *", "0-59/10 * * * * *", "*/20 * * * * *"] {
+            let done = done.clone();
+            store_on(&run, 0).lease("job").schedule(expression, "UTC")?.spawn(async move |_lease, due| {
+                done.with(|done| done.push(second(&due)));
+                Ok(())
+            });
+        }
+        at(&run, 25).await;
+        assert_eq!(done.get(), [10, 10, 20, 20, 20]);
+        Ok(())
+    });
+}
+
+/// Berlin skips this hour on the last Sunday of March, which it did not in 1970.
+#[test]
+fn expression_that_only_matches_in_the_past_is_refused() {
+    Scripted::on(1, start_single_node).within(100, async move |run| {
+        let schedule = store_on(&run, 0).lease("job").schedule("*/30 2 25-31 3 +SUN", "Europe/Berlin");
+        assert!(schedule.unwrap_err().to_string().contains("no date matches"));
+        Ok(())
+    });
+}

@@ -17,3 +17,8 @@ impl Task {
         self.0.abort();
     }
 }
+
+/// Returns whether the task has been cancelled, even if its future has yet to be dropped.
+pub fn is_cancelled(task: &Task) -> bool {
+    task.0.is_aborted()
+}
