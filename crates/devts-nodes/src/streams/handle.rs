@@ -215,7 +215,7 @@ impl Streams {
     /// This method is cancel safe.
     pub async fn cursor(&self) -> Result<Cursor, StoreError> {
         let store = self.store.id().await?;
-        let cursor = Cursor { store, index: self.store.read(|history| history.log.last()).await? };
+        let cursor = Cursor::new(store, self.store.read(|history| history.log.last()).await?);
         self.mirror.record_returned(cursor);
         Ok(cursor)
     }
@@ -296,7 +296,7 @@ impl Streams {
                 Some(position) => position.store,
                 None => self.store.id().await?,
             };
-            let cursor = Cursor { store, index: self.store.apply(append).await? };
+            let cursor = Cursor::new(store, self.store.apply(append).await?);
             self.mirror.record_returned(cursor);
             Ok(cursor)
         })

@@ -186,7 +186,7 @@ fn resume_pacer(mut state: MutexGuard<'_, State>) {
 
 impl State {
     fn position(&self) -> Option<Cursor> {
-        Some(Cursor { store: self.store?, index: self.log.last() })
+        Some(Cursor::new(self.store?, self.log.last()))
     }
 
     fn present(&self) -> Option<Cursor> {

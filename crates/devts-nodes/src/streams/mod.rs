@@ -79,6 +79,7 @@ mod machine;
 mod mirror;
 mod remote;
 mod removals;
+mod resumption;
 mod retention;
 #[cfg(feature = "axum")]
 mod sse;

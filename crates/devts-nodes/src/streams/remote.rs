@@ -62,7 +62,7 @@ impl RemoteStreams {
         let is_complete = after.filter(|cursor| *cursor != Cursor::OLDEST).is_none_or(|cursor| {
             cursor.store == store && (page.complete_after..=page.last).contains(&cursor.index)
         });
-        let at_present = |item| vec![Entry { cursor: Cursor { store, index: page.last }, item }];
+        let at_present = |item| vec![Entry { cursor: Cursor::new(store, page.last), item }];
         if !is_complete || self.0.id().await? != store {
             return Ok(at_present(StreamItem::Lagged));
         }
@@ -74,10 +74,10 @@ impl RemoteStreams {
                 StreamItem::Heartbeat
             }));
         }
-        let start = Cursor { store, index: page.complete_after };
+        let start = Cursor::new(store, page.complete_after);
         let lagged = is_beginning_lost.then_some(Entry { cursor: start, item: StreamItem::Lagged });
         let decode = |(index, payload): &(u64, Bytes)| Entry {
-            cursor: Cursor { store, index: *index },
+            cursor: Cursor::new(store, *index),
             item: Codec::Cbor.decode(payload).map_or(StreamItem::Lagged, StreamItem::Message),
         };
         Ok(lagged.into_iter().chain(page.messages.iter().map(decode)).collect())

@@ -11,6 +11,7 @@ use futures_util::{Stream, StreamExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::convert::Infallible;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 /// How long a browser waits before it reconnects. Its own default is several seconds.
@@ -21,6 +22,10 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 ///
 /// It reads the header `Last-Event-ID`, which a browser sends when it reconnects. Without one, it reads the
 /// query parameter `cursor`, with which a page can choose where its first connection starts.
+///
+/// The cursor records the progress of one subscription. If several start at it, they all yield
+/// [`Lagged`](StreamItem::Lagged). To resume several streams, use
+/// [`Streams::subscribe_all`](super::Streams::subscribe_all).
 ///
 /// ```
 /// use axum::extract::State;
@@ -44,11 +49,13 @@ impl<S: Send + Sync> FromRequestParts<S> for LastEventId {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<LastEventId, Infallible> {
+        static NEXT_REQUEST: AtomicU64 = AtomicU64::new(1);
         let header = parts.headers.get("last-event-id").map(|id| String::from_utf8_lossy(id.as_bytes()));
         let mut parameters = parts.uri.query().unwrap_or_default().split('&');
         let parameter = parameters.find_map(|parameter| parameter.strip_prefix("cursor="));
         let text = [header.as_deref(), parameter].into_iter().flatten().find(|text| !text.is_empty());
-        Ok(LastEventId(text.map(Cursor::from)))
+        let cursor = |text| Cursor { request: NEXT_REQUEST.fetch_add(1, Relaxed), ..Cursor::from(text) };
+        Ok(LastEventId(text.map(cursor)))
     }
 }
 
@@ -57,9 +64,6 @@ impl<S: Send + Sync> FromRequestParts<S> for LastEventId {
 /// The id of each event is its cursor. A message is sent as JSON, in an event of the default type `message`.
 /// The other items are events of the types `lagged` and `heartbeat`. A message that JSON cannot represent
 /// becomes a `lagged` event whose data is the error.
-///
-/// Do not merge subscriptions into one response: a browser keeps only one cursor, so a reconnect would lose
-/// or repeat messages. Use [`Streams::subscribe_all`](super::Streams::subscribe_all) for that.
 ///
 /// Use this wrapper to filter or change the entries, or to end them:
 ///

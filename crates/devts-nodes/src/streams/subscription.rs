@@ -4,6 +4,7 @@ use super::bound::Bound;
 use super::cursor::Cursor;
 use super::handle::Streams;
 use super::mirror::{Reader, Step};
+use super::resumption::Resumption;
 use devts::__private::founding;
 use devts::toolkit::warn_throttled;
 use devts_store::internal::attempt::first;
@@ -14,7 +15,7 @@ use serde::de::DeserializeOwned;
 use std::any::type_name;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -88,6 +89,9 @@ pub struct Subscription<T> {
     /// `None` once the subscription has ended.
     reader: Option<Reader>,
     cursor: Cursor,
+    resumption: Option<Arc<Resumption>>,
+    /// Whether the cursor of `resumption` has been given up, because other subscriptions have used it too.
+    has_distrusted_cursor: bool,
     has_started: bool,
     /// The number of entries since the subscription last returned `Pending`, which it must at `BURST`.
     burst: u32,
@@ -127,6 +131,12 @@ async fn next_alarm(streams: Streams, cursor: Cursor) -> Alarm {
     Alarm::HeartbeatIsDue
 }
 
+fn warn_about_shared_cursor(streams: &Streams) {
+    let text = "several subscriptions resume from the `LastEventId` of one request, and get `Lagged`, because a \
+                cursor records the progress of only one of them. Read all streams with one `subscribe_all`";
+    warn_throttled(streams.store().node(), module_path!(), "shared cursor", text);
+}
+
 /// Reads the present position in a spawned task, so that the read completes even if the subscriber stops
 /// polling. Dropping the receiver cancels the read. If the read fails, the sender is dropped.
 fn read_present(streams: Streams) -> oneshot::Receiver<Cursor> {
@@ -152,7 +162,9 @@ impl<T: DeserializeOwned> Subscription<T> {
         Subscription {
             streams,
             reader,
-            cursor,
+            cursor: Cursor { request: 0, ..cursor },
+            resumption: Resumption::of(cursor),
+            has_distrusted_cursor: false,
             has_started: false,
             // It yields after its first heartbeat, so that a storm of reconnects reads its backlogs in turns.
             burst: BURST - 1,
@@ -206,6 +218,11 @@ impl<T: DeserializeOwned> Subscription<T> {
         // A replay first gets a real position, after which its client can tell a new loss from an old one.
         if !self.has_started && self.cursor != Cursor::OLDEST {
             return Poll::Ready(Some(StreamItem::Heartbeat));
+        }
+        if !self.has_distrusted_cursor && self.resumption.as_ref().is_some_and(Resumption::is_shared) {
+            self.has_distrusted_cursor = true;
+            self.cursor = Cursor::INVALID;
+            warn_about_shared_cursor(&self.streams);
         }
         loop {
             match reader.step(&mut self.cursor, cx.waker()) {

@@ -74,7 +74,7 @@ fn subscriber_receives_the_exact_suffix_or_learns_of_the_loss() {
         let mut random = At::new(seed, Duration::ZERO);
         let mut below = |bound: u64| (random.random() % bound) as usize;
         let mut model = Model::default();
-        let start = Cursor { store: STORE, index: 0 };
+        let start = Cursor::new(STORE, 0);
         let mut subscribers = STREAMS.map(|stream| (model.mirror.reader([stream.into()].into()), start));
         for _ in 0..400 {
             let stream = below(3).min(below(3));
@@ -102,7 +102,7 @@ fn subscriber_receives_the_exact_suffix_or_learns_of_the_loss() {
 fn subscriber_of_a_quiet_stream_does_not_lag_when_other_streams_lose_messages() {
     let mut model = Model::default();
     let mut reader = model.mirror.reader(["quiet".into()].into());
-    let mut cursor = Cursor { store: STORE, index: 0 };
+    let mut cursor = Cursor::new(STORE, 0);
     for stream in STREAMS.into_iter().cycle().take(100).chain(["quiet"]) {
         model.append(stream, None);
         model.update_mirror();
