@@ -38,7 +38,7 @@ fn main() -> Result {
         let name = arguments.next().unwrap_or("ada".into());
         let process =
             Process::new(arguments.collect::<Vec<_>>()).with_runtime(devts_example_runtime::announced()?);
-        let node = process.join(Board::default()).await?;
+        let node = process.join(Board::default()).bind(0).await?; // any free port, open to other processes
         println!("others can join at {}", node.address());
 
         let mut changes = node.with(|board, _| board.cursors.follow("drawing")).await??;

@@ -138,7 +138,8 @@ async fn tour() -> Result<bool> {
         true => say(format_args!("Three nodes in one cluster over TCP, all on {first}.\n")),
     }
 
-    let ann = Process::new(()).with_runtime(first_runtime.clone()).join(Notebook::default()).await?;
+    // Without an address, Ann would refuse the child process that joins later.
+    let ann = Process::new(()).with_runtime(first_runtime.clone()).join(Notebook::default()).bind(0).await?;
     let ben =
         Process::new(ann.address()).with_runtime(second_runtime.clone()).join(Notebook::default()).await?;
     let cat = Process::new(ben.address()).with_runtime(first_runtime).join(Notebook::default()).await?;

@@ -135,7 +135,8 @@ pub(crate) async fn live(runtime: Arc<dyn Runtime>) -> Result {
     let id = NodeId::new(id).ok_or_else(|| Error::msg("a node id must not be 0"))?;
     let is_founder = seeds.is_empty();
     let process = Process::new(seeds).with_runtime(runtime);
-    let member = process.join(Member::new(Diary::create(&diary)?)).node_id(id).profile(Profile::Local);
+    let member =
+        process.join(Member::new(Diary::create(&diary)?)).node_id(id).bind(0).profile(Profile::Local);
     let node = if is_founder { member.await? } else { member.must_join().await? };
     node.with(|_, cx| cx.every(TICK, Member::tick)).await?;
     process.run_until(read_commands(&node)).await

@@ -33,7 +33,7 @@ impl Instance {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let process = Process::temporary().unwrap();
-        let services = runtime.block_on(builder.start(&process)).unwrap();
+        let services = runtime.block_on(builder.bind(0).start(&process)).unwrap();
         let port = services.kv().node().address().port().to_string();
         Instance { runtime, process, services, port }
     }

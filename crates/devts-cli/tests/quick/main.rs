@@ -9,6 +9,7 @@ mod inspect;
 mod keygen;
 mod kv;
 mod leases;
+mod private_port;
 mod queue;
 mod stream;
 

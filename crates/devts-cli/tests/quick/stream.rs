@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 fn with_instance(test: impl AsyncFnOnce(&str, Services, Streams, StoreHandle) -> devts::Result) {
     let run = async {
         let process = Process::temporary()?;
-        let services = Services::start(&process).await?;
+        let services = Services::builder().bind(0).start(&process).await?;
         let streams = Streams::start(&process).await?;
         let own = process.join(Store::open(process.path("own")?)?).await?;
         test(&own.address().port().to_string(), services, streams, own.into()).await?;

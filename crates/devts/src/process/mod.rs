@@ -57,8 +57,8 @@ use std::time::Duration;
 /// # }
 /// ```
 ///
-/// Without any environment variable this program runs alone. With the variables of [`Process::from_env`], the
-/// same program is one instance of a cluster.
+/// Without any environment variable this program runs alone, and admits no other program to its port. With
+/// the variables of [`Process::from_env`], the same program is one instance of a cluster.
 ///
 /// Each node remains a member with its own id, mailbox and journal, so a slow handler in one node delays
 /// only the emitters of its own kind, and of events that it handles or follows. Members that share an address

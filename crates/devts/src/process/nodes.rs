@@ -8,6 +8,7 @@ use crate::node_core::seed_fault::SeedFault;
 use crate::node_core::{Cause, Core};
 use crate::start::inherited::Inherited;
 use crate::start::options::Options;
+use crate::start::private_port;
 use crate::start::single::is_own_address;
 use crate::start::start;
 use crate::sync::lock;
@@ -97,6 +98,8 @@ impl Process {
     async fn start_first(&self, mut options: Options, node: NewNode) -> Result<Arc<Core>, JoinError> {
         let settings = lock(&self.0.state).settings.clone();
         settings.apply(&mut options)?;
+        let is_port_private = private_port::is_private(&options);
+        options.is_port_private = is_port_private;
         let security = options.security.clone();
         let rule = options.rule.clone();
         let advertise = options.advertise.clone();
@@ -107,7 +110,7 @@ impl Process {
         if settings.is_supervised {
             memory::watch(&core);
         }
-        lock(&self.0.state).inherited = Some(Inherited::new(&core, security, rule));
+        lock(&self.0.state).inherited = Some(Inherited::new(&core, security, rule, is_port_private));
         Ok(core)
     }
 

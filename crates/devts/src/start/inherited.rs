@@ -26,11 +26,17 @@ pub(crate) struct Inherited {
     transport: Arc<dyn Transport>,
     security: Option<Protection>,
     rule: Option<Admission>,
+    is_port_private: bool,
 }
 
 impl Inherited {
-    /// Collects the settings of the first node. `core` does not keep its `security` and admission `rule`.
-    pub(crate) fn new(core: &Core, security: Option<Protection>, rule: Option<Admission>) -> Inherited {
+    /// Collects the settings of the first node. `core` does not keep those that are passed separately.
+    pub(crate) fn new(
+        core: &Core,
+        security: Option<Protection>,
+        rule: Option<Admission>,
+        is_port_private: bool,
+    ) -> Inherited {
         Inherited {
             config: core.config.clone(),
             settings: core.joining.settings.clone(),
@@ -40,6 +46,7 @@ impl Inherited {
             transport: core.transport.clone(),
             security,
             rule,
+            is_port_private,
         }
     }
 
@@ -96,6 +103,7 @@ impl Inherited {
         options.runtime.get_or_insert(self.runtime);
         options.security = self.security;
         options.rule = self.rule;
+        options.is_port_private = self.is_port_private;
         Ok(())
     }
 }

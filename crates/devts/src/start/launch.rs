@@ -22,9 +22,11 @@ use crate::node_core::joining::JoinState;
 use crate::node_core::{Core, Parts};
 use crate::queues::outbox::Gate;
 use crate::secure::Protection;
+use crate::start::admission::Admission;
 use crate::start::identity::{new_life, random};
 use crate::start::joining::Outcome;
 use crate::start::options::Options;
+use crate::start::private_port::Pass;
 use crate::start::recovery;
 use crate::start::supervise::{report_panic, spawn_driver};
 use crate::sync::oneshot::Sender;
@@ -56,6 +58,7 @@ pub(super) fn launch(
     let seed = random(&*runtime)?;
     let life = new_life(&*runtime, options.id, data.as_ref())?;
     options.monitor.starting(life.node);
+    let pass = Pass::issue(&options, life, address, &*transport);
     let origins = options.origins();
     let may_start_alone = options.may_start_alone();
     let minority_rule = options.minority_rule(&state_hooks);
@@ -74,9 +77,7 @@ pub(super) fn launch(
     let (journal, stored) = data.unzip();
     let mut stored = stored.filter(|_| options.data.is_some());
     let log = stored.as_mut().map(|stored| recovery::resume(&mut engine, &origins, stored));
-    if let Some(rule) = options.rule {
-        engine.admit_by(move |claim, names| rule.evaluate(claim, names));
-    }
+    restrict_admission(&mut engine, pass, options.rule, options.has_variables);
     let parts = Parts {
         node: life.node,
         addresses: Addresses::new(address, advertised_name),
@@ -120,6 +121,18 @@ fn complete_config(mut config: Config, security: Option<&Protection>) -> Config 
     config.engine.checksum = crc32c::crc32c_append;
     config.engine.encrypted = security.is_some_and(Protection::encrypts);
     config
+}
+
+/// Applies the rule of a private port, and then that of the user.
+fn restrict_admission(engine: &mut Engine, pass: Option<Pass>, rule: Option<Admission>, has_variables: bool) {
+    if pass.is_none() && rule.is_none() {
+        return;
+    }
+    let rules = [pass.as_ref().and_then(|pass| pass.rule(has_variables)), rule];
+    engine.admit_by(move |claim, names| {
+        let _valid_while_the_engine_exists = &pass;
+        rules.iter().flatten().try_for_each(|rule| rule.evaluate(claim, names))
+    });
 }
 
 /// Lets the engine found a cluster without a majority, or without a wait, if the settings allow that.

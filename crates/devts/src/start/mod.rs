@@ -18,6 +18,7 @@ mod joining;
 mod launch;
 mod network_options;
 pub(crate) mod options;
+pub(crate) mod private_port;
 mod recovery;
 pub(crate) mod seeds;
 pub(crate) mod single;

@@ -12,6 +12,9 @@ impl<N: Node> Builder<N> {
     /// port on 127.0.0.1, unless the process takes another one [from the
     /// environment](crate::Process::from_env).
     ///
+    /// A [`Process`](crate::Process) without seed addresses, an address or security admits no other program.
+    /// `bind(0)` opens it to all users of the host, on a free port.
+    ///
     /// Binding `0.0.0.0` requires [`Builder::advertise`], and any non-loopback address requires
     /// [`Builder::security`].
     pub fn bind(mut self, address: impl fmt::Display) -> Self {

@@ -68,6 +68,8 @@ pub(crate) struct Options {
     pub(crate) advertise: Option<String>,
     /// The port that the node shares with the other nodes of its `Process`.
     pub(crate) port: Option<Arc<Port>>,
+    /// Whether that port [admits no other program](super::private_port).
+    pub(crate) is_port_private: bool,
     /// Shared with the node's `Process`, if it has one.
     pub(crate) unjoined: Arc<Unjoined>,
     pub(crate) config: Config,
@@ -113,6 +115,7 @@ impl Options {
             bind: None,
             advertise: None,
             port: None,
+            is_port_private: false,
             unjoined: Arc::default(),
             config: Config::default(),
             has_own_config: false,
