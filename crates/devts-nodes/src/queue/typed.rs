@@ -48,8 +48,8 @@ use std::time::Duration;
 /// }
 /// ```
 ///
-/// serde hides the fields inside `flatten`, and inside enums with `tag` or `untagged`, so a worker cannot tell
-/// that it drops one of those. Give such an enum `#[serde(deny_unknown_fields)]`.
+/// serde hides the fields inside `flatten`, and inside enums with `tag` or `untagged`, so a worker cannot
+/// tell that it drops one of those. Give such an enum `#[serde(deny_unknown_fields)]`.
 pub struct Queue<T> {
     pub(super) store: StoreHandle<Queues>,
     pub(super) name: String,

@@ -132,8 +132,9 @@ async fn next_alarm(streams: Streams, cursor: Cursor) -> Alarm {
 }
 
 fn warn_about_shared_cursor(streams: &Streams) {
-    let text = "several subscriptions resume from the `LastEventId` of one request, and get `Lagged`, because a \
-                cursor records the progress of only one of them. Read all streams with one `subscribe_all`";
+    let text = "several subscriptions resume from the `LastEventId` of one request, and get `Lagged`, \
+                because a cursor records the progress of only one of them. Read all streams with one \
+                `subscribe_all`";
     warn_throttled(streams.store().node(), module_path!(), "shared cursor", text);
 }
 

@@ -67,8 +67,8 @@ impl fmt::Display for ScheduleError {
             }
             ScheduleError::Duplicate { lease, schedule } => write!(
                 f,
-                "cannot add the schedule {schedule:?} to the lease {lease:?} twice, because instances could not \
-                 tell the two jobs apart: give each job a lease of its own, or do both in one run"
+                "cannot add the schedule {schedule:?} to the lease {lease:?} twice, because instances could \
+                 not tell the two jobs apart: give each job a lease of its own, or do both in one run"
             ),
         }
     }

@@ -131,7 +131,8 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Filtered<'_, D> {
         deserialize_i8() deserialize_i16() deserialize_i32() deserialize_i64() deserialize_i128()
         deserialize_u8() deserialize_u16() deserialize_u32() deserialize_u64() deserialize_u128()
         deserialize_str() deserialize_string() deserialize_bytes() deserialize_byte_buf()
-        deserialize_option() deserialize_seq() deserialize_map() deserialize_newtype_struct(name: &'static str)
+        deserialize_option() deserialize_seq() deserialize_map()
+        deserialize_newtype_struct(name: &'static str)
         deserialize_tuple(len: usize) deserialize_tuple_struct(name: &'static str, len: usize)
     }
 

@@ -60,8 +60,8 @@ impl Unknown {
         };
         let dot = if parent.is_empty() { "" } else { "." };
         let text = format!(
-            "the unknown field `{parent}{dot}{name}` holds data. Add it to the type, or discard its data with \
-             `#[serde(default, skip_serializing)] {name}: serde::de::IgnoredAny`"
+            "the unknown field `{parent}{dot}{name}` holds data. Add it to the type, or discard its data \
+             with `#[serde(default, skip_serializing)] {name}: serde::de::IgnoredAny`"
         );
         Err(DecodeError::Serde(CodecError::Cbor(text.into())))
     }

@@ -70,8 +70,8 @@ impl Pass {
                 return Ok(());
             }
             Err(format!(
-                "the instance has no seed addresses, address or key, so it admits no other process. To open it \
-                 to all users of its host, {remedy}"
+                "the instance has no seed addresses, address or key, so it admits no other process. To open \
+                 it to all users of its host, {remedy}"
             ))
         });
         (address == private_port).then_some(rule)

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 /// How many failed jobs are followed. Beyond that, the older ones are kept, because they are retried first.
 const FOLLOWED: usize = 16;
-/// Without a job that completes elsewhere, it takes this many failed first attempts, each after `SPACING`. One
-/// burst of bad jobs counts once, and a healthy worker would get a good job in between.
+/// Without a job that completes elsewhere, it takes this many failed first attempts, each after `SPACING`.
+/// One burst of bad jobs counts once, and a healthy worker would get a good job in between.
 const LASTING: u32 = 10;
 const SPACING: Duration = Duration::from_secs(30);
 

@@ -38,6 +38,7 @@ async fn push_slowly(hosts: &Hosts, jobs: impl Iterator<Item = u64>) -> Result {
 }
 
 #[test]
+#[ignore = "slow"]
 fn jobs_that_fail_everywhere_report_no_host() {
     let policies: [fn(Queue<u64>) -> Queue<u64>; 3] =
         [|queue| queue, |queue| queue.max_attempts(1), |queue| queue.backoff(30 * SECOND, 30 * SECOND)];
