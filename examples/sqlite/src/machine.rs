@@ -71,7 +71,7 @@ impl DiskMachine for Sqlite {
         for limit in [PageLimit::Shared, PageLimit::PerRequest] {
             match on_large_stack(|| self.commit(&batch, position, limit)) {
                 Err(error) if is_full(&error) => {}
-                replies => return replies,
+                replies => return replies.map_err(name_shortage),
             }
         }
         // Without spilling, only COMMIT writes to the disk.
@@ -82,7 +82,7 @@ impl DiskMachine for Sqlite {
             self.checkpoints.wait();
             truncate_log(&self.writer.connection);
         }
-        replies.map_err(retry_if_full)
+        replies.map_err(name_shortage)
     }
 
     fn sync(&mut self) -> Result {
@@ -124,7 +124,7 @@ impl DiskMachine for Sqlite {
             self.damage = Arc::default();
         });
         self.files.remove_unused()?;
-        installed.map_err(retry_if_full)
+        installed.map_err(name_shortage)
     }
 
     fn is_import(&mut self) -> Result<bool> {
@@ -265,9 +265,14 @@ fn ignore_if_full(checkpoint: Result) -> Result {
     checkpoint.or_else(|error| if is_full(&error) { Ok(()) } else { Err(error) })
 }
 
-/// The store retries after `StorageFull`. Any other error stops this node.
-fn retry_if_full(error: Error) -> Error {
-    if is_full(&error) { io::Error::from(io::ErrorKind::StorageFull).into() } else { error }
+/// The store retries after `StorageFull`. Any other error stops this node, but `OutOfMemory` tells the store
+/// that the command is not to blame.
+fn name_shortage(error: Error) -> Error {
+    match error.downcast_ref().and_then(rusqlite::Error::sqlite_error_code) {
+        Some(ErrorCode::DiskFull) => io::Error::from(io::ErrorKind::StorageFull).into(),
+        Some(ErrorCode::OutOfMemory) => io::Error::from(io::ErrorKind::OutOfMemory).into(),
+        _ => error,
+    }
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use crate::machine::At;
 use crate::machine::envelope::Envelope;
 use crate::machine::events::collector::Collector;
 use crate::machine::samples::starts_period;
+use crate::triage::shortage::Shortage;
 use crate::triage::{Suspect, Triage};
 use bytes::Bytes;
 use std::borrow::Cow;
@@ -100,13 +101,17 @@ impl<'a> Batch<'a> {
     }
 
     /// Adds to the reason of a failure which commands have failed, and what to do if all nodes fail there.
-    pub(super) fn explain_failure(&self, why: &str, triage: &Triage) -> String {
+    pub(super) fn explain_failure(&self, why: &str, shortage: Option<Shortage>, triage: &Triage) -> String {
         self.record_failure(triage);
         if let Some(suspect) = self.only_command() {
-            return format!("{why}. The command that fails is {}. {}", suspect.index, triage.advice(suspect));
+            let advice = triage.advice(suspect, shortage);
+            return format!("{why}. The command that fails is {}. {advice}", suspect.index);
         }
         let Some(first) = self.commands.first() else { return why.into() };
         triage.trace.mark_batch(self.position.index);
+        if let Some(shortage) = shortage {
+            return format!("{why}. {}", shortage.advice());
+        }
         format!(
             "{why}. The batch had the commands {} to {}. The next start applies them one at a time, and names \
              the one that fails",

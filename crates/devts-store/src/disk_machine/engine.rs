@@ -13,6 +13,7 @@ use crate::raft::placement::InitialFiles;
 use crate::storage::activity::Activity;
 use crate::storage::record::DiskId;
 use crate::triage::Triage;
+use crate::triage::shortage::Shortage;
 use bytes::Bytes;
 use devts::Error;
 use devts::rt::{Lock, is_full};
@@ -209,10 +210,18 @@ impl Engine {
                 return Err(failed("apply")(error));
             }
             Ok(Err(error)) => {
-                let why = format!("{}. {ERROR_FOR_COMMAND}", failed("apply")(error));
-                return Err(batch.explain_failure(&why, triage));
+                let shortage = Shortage::of(&error);
+                let why = failed("apply")(error);
+                let why = if shortage.is_some() { why } else { format!("{why}. {ERROR_FOR_COMMAND}") };
+                return Err(batch.explain_failure(&why, shortage, triage));
             }
-            Err(message) => return Err(batch.explain_failure(&panicked(&message), triage)),
+            Err(message) => {
+                return Err(batch.explain_failure(
+                    &panicked(&message),
+                    Shortage::quoted_in(&message),
+                    triage,
+                ));
+            }
         };
         let ids = batch.ids();
         if replies.len() != ids.len() {

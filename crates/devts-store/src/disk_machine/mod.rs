@@ -51,7 +51,8 @@ use std::fmt;
 /// An error or a panic stops this node, which resumes at the same command after a restart. So return an error
 /// only for a failure of this node, such as an I/O error. A command that is invalid would stop every node:
 /// refuse it in its [`Reply`](DiskMachine::Reply) instead. If a bug does that anyway, the error says how to
-/// skip the command with `DEVTS_SKIP`. Errors of [`snapshot`](DiskMachine::snapshot) and
+/// skip the command with `DEVTS_SKIP`. It does not after a lack of file descriptors, memory or space, so pass
+/// on the operating system's error if your engine has it. Errors of [`snapshot`](DiskMachine::snapshot) and
 /// [`snapshot_to_compare`](DiskMachine::snapshot_to_compare) have other effects, as described there.
 ///
 /// If `apply` or `install` fails with an [`io::Error`](std::io::Error) that means a

@@ -19,6 +19,7 @@ use super::timers::{PendingTimers, Refusals};
 use crate::compat::head::BaseContents;
 use crate::storage::encoded::{BaseState, EncodedMachine, freed_in_steps};
 use crate::storage::scratch::Scratch;
+use crate::triage::shortage::Shortage;
 use crate::triage::{Suspect, Triage};
 use std::borrow::Cow;
 use std::fmt;
@@ -307,7 +308,9 @@ impl DecodedMachine {
             Ok(Ok(effects)) => return Ok((input, effects)),
             // This binary cannot decode a command that others have applied, so it must not be skipped.
             Ok(Err(why)) => failed(&why, RESUMES),
-            Err(message) => failed(&panicked(&message), &triage.advice(suspect)),
+            Err(message) => {
+                failed(&panicked(&message), &triage.advice(suspect, Shortage::quoted_in(&message)))
+            }
         };
         triage.failures.record(index);
         Err(error)

@@ -5,14 +5,16 @@
 //! restart has not helped, and [`skips`] has the commands that the operator has then given up.
 //!
 //! No command is skipped without the operator, because a bad release can fail on a command that was
-//! acknowledged long ago.
+//! acknowledged long ago. After a [`shortage`] of resources, skipping is not even suggested.
 
 pub(crate) mod failures;
+pub(crate) mod shortage;
 pub(crate) mod skips;
 pub(crate) mod trace;
 
 use devts::rt::Disk;
 use failures::Failures;
+use shortage::Shortage;
 use skips::Skips;
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -62,16 +64,23 @@ impl Triage {
             let index = suspect.index;
             report_now(&format!(
                 "the previous process of this store ended while it applied command {index}, which is now \
-                 applied again. Unless the process was killed, that command aborts it or never returns. {}",
-                self.advice(suspect)
+                 applied again. If that process was killed or ran out of memory, the command is valid, so \
+                 correct that instead of skipping it. Otherwise the command aborts the process or never \
+                 returns. {}",
+                self.advice(suspect, None)
             ));
         }
         self.trace.during_command(suspect.id, suspect.index, apply)
     }
 
     /// Saves a copy of a command that has failed, and returns what the operator can do. This blocks.
-    pub(crate) fn advice(&self, suspect: Suspect<'_>) -> String {
-        let copy = match self.save(suspect) {
+    pub(crate) fn advice(&self, suspect: Suspect<'_>, shortage: Option<Shortage>) -> String {
+        let saved = self.save(suspect);
+        // Some engines hide the cause of their error, but the copy then fails for the same reason.
+        if let Some(shortage) = shortage.or_else(|| Shortage::of_io(saved.as_ref().err()?)) {
+            return format!("{}. The id of this one is {:016x}", shortage.advice(), suspect.id);
+        }
+        let copy = match saved {
             Ok(path) => format!("A copy of the command is in {}", path.display()),
             Err(error) => format!("A copy of the command cannot be saved: {error}"),
         };

@@ -11,7 +11,7 @@
 //! slows down the next start. The file has the index and the id (8 bytes each), and their CRC-32C (4 bytes),
 //! little endian.
 
-use devts::rt::Disk;
+use devts::rt::{Disk, File};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
@@ -91,13 +91,15 @@ impl Trace {
 
     /// Makes the next process isolate the commands up to this index, unless the mark is removed before.
     pub(crate) fn mark_batch(&self, until: u64) {
-        self.write(Mark { until, id: 0 });
+        self.write(self.open().as_deref(), Mark { until, id: 0 });
     }
 
     pub(super) fn during_command<T>(&self, id: u64, index: u64, apply: impl FnOnce() -> T) -> T {
-        self.write(Mark { until: index, id });
+        // The file stays open, because a mark that remained for lack of descriptors would blame the command.
+        let file = self.open();
+        self.write(file.as_deref(), Mark { until: index, id });
         let outcome = apply();
-        self.mark_batch(index);
+        self.write(file.as_deref(), Mark { until: index, id: 0 });
         outcome
     }
 
@@ -105,10 +107,14 @@ impl Trace {
         self.0.previous.get().copied().filter(|_| self.is_on()).unwrap_or_default()
     }
 
-    fn write(&self, mark: Mark) {
+    fn open(&self) -> Option<Box<dyn File>> {
+        self.0.disk.as_ref()?.open(FILE).ok()
+    }
+
+    fn write(&self, file: Option<&dyn File>, mark: Mark) {
         let mark = Mark { until: mark.until.max(self.previous().until), ..mark };
-        if let Some(disk) = &self.0.disk {
-            _ = disk.open(FILE).and_then(|file| file.write_at(0, &mark.encode()));
+        if let Some(file) = file {
+            _ = file.write_at(0, &mark.encode());
         }
     }
 }

@@ -149,17 +149,14 @@ impl Member {
 
     /// Describes a committed command that has stopped the store, because most voters have no space for it.
     ///
-    /// Only an operator may skip it, because a replica that is away, or has a larger volume, may have applied
-    /// it.
+    /// This does not suggest skipping it, because it is valid, and a replica that is away or has a larger
+    /// volume may have applied it. The id is for an operator who cannot enlarge the volumes.
     pub(in crate::server) fn oversized_command(&self, common: &Common, now: Duration) -> Option<String> {
         let CommandName { id, index } =
             common.host.oversized_command().filter(|_| self.is_quorum_exhausted(common, now))?;
         Some(format!(
             "the disks of most voters are full, so the store cannot get past command {index}. Free up space, or \
-             enlarge the volumes. If that is impossible, this command needs unusually much space, and no instance \
-             has applied it (see `devts store status`), give it up: restart every instance with DEVTS_SKIP={}. In \
-             code, that is `skip_commands`",
-            common.machine.triage.skips.setting_with(id)
+             enlarge the volumes. No command is lost. The id of this one is {id:016x}"
         ))
     }
 }

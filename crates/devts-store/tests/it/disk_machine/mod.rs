@@ -14,6 +14,7 @@ mod old_binaries;
 mod oversized_commands;
 mod resuming;
 mod rollbacks;
+mod shortages;
 mod slowness;
 mod status;
 mod transfers;

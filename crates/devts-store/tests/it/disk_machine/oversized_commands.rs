@@ -10,12 +10,15 @@ use devts_fixtures::{SECOND, logs};
 use futures_util::future::{join_all, try_join_all};
 use std::io::{self, ErrorKind};
 
+const ID: &str = "The id of this one is ";
+
 fn no_space() -> Result {
     Err(io::Error::from(ErrorKind::StorageFull).into())
 }
 
 fn id_to_skip(text: &str) -> u64 {
-    let (_, rest) = text.split_once("DEVTS_SKIP=").unwrap_or_else(|| panic!("no way out in: {text}"));
+    assert!(!text.contains("DEVTS_SKIP"), "a lack of space is no reason to suggest it: {text}");
+    let (_, rest) = text.split_once(ID).unwrap_or_else(|| panic!("no way out in: {text}"));
     u64::from_str_radix(&rest[..16], 16).unwrap()
 }
 
@@ -46,7 +49,7 @@ fn command_that_fits_on_no_volume_is_named_and_can_be_given_up() {
         world.sleep(35 * SECOND).await;
         let id = id_to_skip(&nodes[0].problem().await.unwrap());
         assert_eq!(id_to_skip(&nodes[1].problem().await.unwrap()), id);
-        assert_eq!(Vec::from_iter(logs::lines("DEVTS_SKIP=").iter().map(|line| id_to_skip(line))), [id; 2]);
+        assert_eq!(Vec::from_iter(logs::lines(ID).iter().map(|line| id_to_skip(line))), [id; 2]);
 
         let hosts = Vec::from_iter(hosts[..3].iter().map(|host| power_cycle(world, host)));
         for node in try_join_all(hosts.iter().map(|host| start_skipping(host, id))).await? {
@@ -66,8 +69,8 @@ fn command_that_only_one_volume_is_too_small_for_is_not_offered_for_skipping() {
         send_around_poison(&nodes[1]).await;
         world.sleep(70 * SECOND).await;
         nodes[0].assert_cannot_serve("is full");
-        assert!(!nodes[0].problem().await.unwrap().contains("DEVTS_SKIP"));
-        assert_eq!(logs::lines("DEVTS_SKIP"), [""; 0]);
+        assert!(!nodes[0].problem().await.unwrap().contains(ID));
+        assert_eq!(logs::lines(ID), [""; 0]);
         Ok(())
     });
 }
