@@ -28,15 +28,15 @@ mod wired;
 
 use check::{Findings, check};
 use devts::handlers::Rejected;
-use devts::rt::{Listener, Runtime};
+use devts::rt::Runtime;
 use devts::settings::Profile;
 use devts::{Context, Error, Node, NodeId, Result, ctrl_c};
-use devts_examples::{argument, run, time, web};
+use devts_example_server::web::Server;
+use devts_examples::{argument, run, time};
 use devts_nodes::page::Page;
 use futures_util::future::{Either, select};
 use network::Network;
 use progress::{Tone, print_progress};
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::process::ExitCode;
@@ -73,7 +73,7 @@ async fn demo(runtime: Arc<dyn Runtime>, time: Duration, seed: u64) -> Result {
     if std::env::var_os("RUST_LOG").is_none() {
         log::set_max_level(log::LevelFilter::Warn); // the demo prints its own, shorter progress lines
     }
-    let listener = runtime.transport().listen(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await?;
+    let listener = Server::bind(runtime.clone(), "127.0.0.1:0").await?;
     print_progress(Tone::Plain, format_args!("live page: http://localhost:{}/", listener.address().port()));
     let records = Records::new(seed)?;
     let result = run_and_check(runtime, listener, &records.directory, time, seed).await;
@@ -85,7 +85,7 @@ async fn demo(runtime: Arc<dyn Runtime>, time: Duration, seed: u64) -> Result {
 /// Starts the processes and the live page, injects faults for `time`, and then runs the final check.
 async fn run_and_check(
     runtime: Arc<dyn Runtime>,
-    listener: Box<dyn Listener>,
+    listener: Server,
     directory: &Path,
     time: Duration,
     seed: u64,
@@ -95,7 +95,7 @@ async fn run_and_check(
     let wired = Wired::new(runtime.clone(), network.port, VIEWER);
     let viewer = devts::join(storm.addresses(), Viewer).guest().profile(Profile::Local).runtime(wired);
     let viewer = viewer.node_id(NodeId::new(VIEWER.into()).expect("the viewer's id is not 0")).await?;
-    runtime.spawn(Box::pin(web::serve(runtime.clone(), listener, Page::new(&viewer).router())));
+    runtime.spawn(Box::pin(listener.serve(Page::new(&viewer).router(), std::future::pending())));
     print_progress(Tone::Plain, format_args!("five processes run for {time:?}, random seed {seed}"));
 
     let start = Instant::now();

@@ -8,15 +8,16 @@
 //! curl -X PUT --data tea http://127.0.0.1:8080/store/drink && curl http://127.0.0.1:8081/store
 //! ```
 
-use axum::body::{Body, Bytes, to_bytes};
-use axum::extract::{Path, Request, State};
+use axum::body::Bytes;
+use axum::extract::{Path, State};
 use axum::http::{Method, StatusCode, Uri, header};
-use axum::middleware::{Next, from_fn};
+use axum::middleware::from_fn;
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, put};
 use axum::{Router, extract::rejection::PathRejection};
 use devts::{Member, Process, ctrl_c};
-use devts_examples::{argument, kept, run, start_process, web};
+use devts_example_server::web::Server;
+use devts_examples::{argument, kept, run, start_process};
 use devts_nodes::page::{Page, same_site, this_machine};
 use devts_nodes::{Kv, KvError, KvHandle, WriteError};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
@@ -25,9 +26,6 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::ExitCode;
 
-/// The maximum size of a request body. Bodies up to this size are read completely before responding, because
-/// a client that is disconnected while it is still sending would not see the response.
-const BODY_MAX: usize = 2 << 20;
 /// The content type of the Prometheus text format.
 const PROMETHEUS: &str = "text/plain; version=0.0.4";
 
@@ -37,14 +35,14 @@ fn main() -> ExitCode {
         let http_port: u16 = argument(2, "HTTP_PORT")?;
         let stop = ctrl_c();
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, http_port));
-        let listener = web::listen(&runtime, &address.to_string()).await?;
-        let http_port = listener.address().port();
+        let server = Server::bind(runtime.clone(), address).await?;
+        let http_port = server.address().port();
         let metrics = PrometheusBuilder::new().install_recorder()?; // before `join`, to miss no metrics
         let directory = std::env::args().nth(3);
         let join = |process: &Process| kept(process.join(Kv::default()), directory.as_ref());
         let (process, node) = start_process(port, runtime.clone(), join).await?;
         log::info!("HTTP port {http_port}: open http://localhost:{http_port}/");
-        runtime.spawn(Box::pin(web::serve(runtime.clone(), listener, router(node.into(), metrics))));
+        runtime.spawn(Box::pin(server.serve(router(node.into(), metrics), process.shutdown_signal())));
         process.run_until(stop).await
     })
 }
@@ -63,7 +61,6 @@ fn router(kv: KvHandle, metrics: PrometheusHandle) -> Router {
         .fallback(unknown)
         .method_not_allowed_fallback(not_allowed)
         .layer(from_fn(this_machine))
-        .layer(from_fn(buffer_body))
         .with_state(kv)
         .merge(page.router())
 }
@@ -178,16 +175,4 @@ async fn unknown(uri: Uri) -> HttpError {
 
 async fn not_allowed(method: Method, uri: Uri) -> HttpError {
     HttpError(StatusCode::METHOD_NOT_ALLOWED, format!("{method} is not supported at {}", uri.path()))
-}
-
-/// Reads the whole body before the request is handled.
-async fn buffer_body(request: Request, next: Next) -> Response {
-    let (head, body) = request.into_parts();
-    match to_bytes(body, BODY_MAX).await {
-        Ok(body) => next.run(Request::from_parts(head, Body::from(body))).await,
-        Err(error) => {
-            let message = format!("the body is longer than {BODY_MAX} bytes or incomplete: {error}");
-            HttpError(StatusCode::PAYLOAD_TOO_LARGE, message).into_response()
-        }
-    }
 }

@@ -36,7 +36,8 @@ use axum::response::IntoResponse;
 use axum::{Router, routing};
 use devts::process::variable;
 use devts::{Error, Process};
-use devts_examples::{run, web};
+use devts_example_server::web::Server;
+use devts_examples::run;
 use files::{MAX_KEY, MAX_VALUE};
 use futures_util::TryStreamExt;
 use std::io;
@@ -50,10 +51,10 @@ fn main() -> ExitCode {
         let process = Process::from_env()?.with_runtime(runtime.clone());
         let address = variable("HTTP_BIND")?.unwrap_or("127.0.0.1:8080".into());
         let store = Store::of(node::builder(&process)?.await?).await?;
-        let listener = web::listen(&runtime, &address).await?;
+        let server = Server::bind(runtime, address).await?;
         let routes = Router::new().route("/blobs/{*key}", routing::get(get).put(put)).with_state(store);
-        log::info!("serving http://{}", listener.address());
-        process.run_until(web::serve(runtime, listener, routes)).await
+        log::info!("serving http://{}", server.address());
+        process.run_until(server.serve_streaming(routes, process.shutdown_signal())).await
     })
 }
 

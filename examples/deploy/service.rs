@@ -36,7 +36,8 @@ mod routes;
 use axum::Router;
 use devts::process::{security_from_env, variable};
 use devts::toolkit::log_line;
-use devts::{Error, NodeHandle, Process, Result};
+use devts::{Error, NodeHandle, Process, Result, Tokio};
+use devts_example_server::web::Server;
 use devts_nodes::Kv;
 use devts_nodes::store::Store;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -64,7 +65,9 @@ fn main() -> Result {
             routes = start_nodes(&process) => routes?,
             () = &mut signal => return process.stop().await,
         };
-        let server = axum::serve(socket.listen(1024)?, routes).with_graceful_shutdown(async move {
+        let address = socket.local_addr()?;
+        drop(socket);
+        let server = Server::bind(Tokio::current()?, address).await?.serve(routes, async move {
             signal.await;
             sleep(stop_delay).await;
         });

@@ -16,13 +16,12 @@ mod house;
 mod relay;
 mod routes;
 
-use devts::{Error, Process, Result};
+use devts::{Process, Result, Tokio};
+use devts_example_server::web::Server;
 use devts_nodes::Services;
 use devts_nodes::store::{Store, StoreHandle};
 use devts_nodes::streams::Streams;
 use house::House;
-use std::net::SocketAddr;
-use tokio::net::TcpListener;
 
 /// The state that all HTTP handlers share.
 #[derive(Clone)]
@@ -38,9 +37,7 @@ fn main() -> Result {
     devts::block_on(async {
         let process = Process::from_env()?.with_runtime(devts_example_runtime::announced()?);
         let address = std::env::var("HTTP_ADDRESS").unwrap_or_else(|_| "127.0.0.1:8081".into());
-        let listener = TcpListener::bind(&address).await;
-        let listener =
-            listener.map_err(|error| Error::msg(format!("cannot listen on {address}: {error}")))?;
+        let server = Server::bind(Tokio::current()?, &address).await?;
 
         let services = Services::start(&process).await?;
         let streams = Streams::start(&process).await?;
@@ -48,10 +45,7 @@ fn main() -> Result {
         relay::start(&house, &streams);
 
         log::info!("serving on http://{address}");
-        let routes = routes::router(App { process: process.clone(), services, streams, house })
-            .into_make_service_with_connect_info::<SocketAddr>();
-        process
-            .run_until(axum::serve(listener, routes).with_graceful_shutdown(process.shutdown_signal()))
-            .await
+        let routes = routes::router(App { process: process.clone(), services, streams, house });
+        process.run_until(server.serve(routes, process.shutdown_signal())).await
     })
 }

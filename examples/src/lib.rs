@@ -3,7 +3,6 @@
 
 #[cfg(all(doctest, feature = "cbor", feature = "sim", feature = "tls", feature = "tokio"))]
 mod pages;
-pub mod web;
 
 use devts::errors::JoinError;
 use devts::rt::Runtime;

@@ -5,8 +5,8 @@
 //!
 //! * Check credentials in `routes::log_in`. Here, any visitor can log in under any name.
 //! * Decide what visitors may see without a login. Here, `live::open` shows them the chat and who is online.
-//! * Run it behind a reverse proxy that provides TLS, appends to `X-Forwarded-For`, and limits slow and
-//!   excess connections. See [`Settings::from_env`].
+//! * Run it behind a reverse proxy that provides TLS, appends to `X-Forwarded-For`, and limits the
+//!   connections of each address. See [`Settings::from_env`].
 
 mod chat;
 mod http;
@@ -18,13 +18,12 @@ mod status;
 
 pub(crate) use settings::Settings;
 
-use devts::{Error, Process, Result};
+use devts::{Process, Result, Tokio};
+use devts_example_server::web::Server;
 use devts_nodes::Services;
 use devts_nodes::streams::Streams;
 use status::Status;
-use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 /// The state that all HTTP handlers share.
@@ -40,9 +39,7 @@ struct App {
 /// Runs the instance until the process is asked to stop, or until the server or a node fails.
 pub(crate) async fn run(process: &Process, settings: Settings) -> Result {
     // Bind before joining, so that a port conflict does not disturb the cluster.
-    let address = settings.address;
-    let listener = TcpListener::bind(address).await;
-    let listener = listener.map_err(|error| Error::msg(format!("cannot listen on {address}: {error}")))?;
+    let server = Server::bind(Tokio::current()?, settings.address).await?;
 
     let services = Services::start(process).await?;
     let streams = chat::start(process).await?;
@@ -50,7 +47,5 @@ pub(crate) async fn run(process: &Process, settings: Settings) -> Result {
 
     let status = status::watch(&services);
     let app = App { settings: Arc::new(settings), process: process.clone(), services, streams, status };
-    let routes = routes::router(app)?.into_make_service_with_connect_info::<SocketAddr>();
-    let server = axum::serve(listener, routes).with_graceful_shutdown(process.shutdown_signal());
-    process.run_until(server).await
+    process.run_until(server.serve(routes::router(app)?, process.shutdown_signal())).await
 }

@@ -10,23 +10,22 @@ use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use devts::{Cluster, Error, Result};
+use devts::{Cluster, Error, Result, Tokio};
+use devts_example_server::web::Server;
 use devts_nodes::page::{Page, same_site, this_machine};
-use std::net::{Ipv4Addr, SocketAddr};
-use tokio::net::TcpListener;
 
 const PANEL: &str = include_str!("panel.html");
 const MAX_PAGE_BYTES: usize = 1 << 20;
 
-pub(crate) async fn listen(port: u16) -> Result<TcpListener> {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(|error| {
-        Error::msg(format!("cannot serve the page on port {port}: {error}. Omit the port to get a free one"))
+pub(crate) async fn listen(port: u16) -> Result<Server> {
+    let listener = Server::bind(Tokio::current()?, format!("127.0.0.1:{port}")).await.map_err(|error| {
+        Error::msg(format!("cannot serve the page: {error}. Omit the port to get a free one"))
     })?;
-    progress::print(format_args!("Live page: http://{}\n", listener.local_addr()?));
+    progress::print(format_args!("Live page: http://{}\n", listener.address()));
     Ok(listener)
 }
 
-pub(crate) async fn serve(listener: TcpListener, cluster: &Cluster, progress: Progress) -> Result {
+pub(crate) async fn serve(listener: Server, cluster: &Cluster, progress: Progress) -> Result {
     // The button needs no login, so other machines and other web sites must not reach it.
     let routes = Router::new()
         .route("/report", get(report))
@@ -34,7 +33,8 @@ pub(crate) async fn serve(listener: TcpListener, cluster: &Cluster, progress: Pr
         .with_state(progress)
         .merge(Page::new(cluster).router().layer(from_fn(insert_panel)))
         .layer(from_fn(this_machine));
-    Ok(axum::serve(listener, routes.into_make_service_with_connect_info::<SocketAddr>()).await?)
+    listener.serve(routes, std::future::pending()).await;
+    Ok(())
 }
 
 async fn report(State(progress): State<Progress>) -> Json<Report> {

@@ -5,7 +5,8 @@ use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::{Router, routing};
 use devts::process::variable;
-use devts::{Error, Process, Result};
+use devts::{Error, Process, Result, Tokio};
+use devts_example_server::web::Server;
 use devts_shards::placement::Placement;
 use devts_shards::shard::Shard;
 use devts_shards::shards::{Route, Shards};
@@ -13,7 +14,6 @@ use devts_store::InvalidKind;
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::net::TcpListener;
 
 type App = State<Arc<Shards>>;
 
@@ -31,9 +31,8 @@ fn main() -> Result {
 async fn serve(process: &Process) -> Result {
     let placement = Placement::from_env()?;
     let address = variable("HTTP_BIND")?.unwrap_or_else(|| "127.0.0.1:8080".into());
-    let listener = TcpListener::bind(&address).await;
-    let listener = listener.map_err(|error| Error::msg(format!("cannot listen on {address}: {error}")))?;
-    let url = own_url(listener.local_addr()?)?;
+    let server = Server::bind(Tokio::current()?, address).await?;
+    let url = own_url(server.address())?;
     let shards = Shards::start(process, &placement, &url).await?;
     let probed = process.clone();
     let routes = Router::new()
@@ -42,7 +41,7 @@ async fn serve(process: &Process) -> Result {
         .route("/ready", routing::get(async move || probed.can_serve().map_err(unavailable)))
         .with_state(Arc::new(shards));
     log::info!("serving {url}");
-    process.run_until(axum::serve(listener, routes).with_graceful_shutdown(process.shutdown_signal())).await
+    process.run_until(server.serve(routes, process.shutdown_signal())).await
 }
 
 fn own_url(listening: SocketAddr) -> Result<String> {

@@ -12,18 +12,17 @@ use axum::middleware::from_fn;
 use axum::response::Html;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use devts::{Error, Process, Result};
+use devts::{Error, Process, Result, Tokio};
+use devts_example_server::web::Server;
 use devts_examples::say;
 use devts_nodes::page::{same_site, this_machine};
 use devts_nodes::rate_limit::TrustedProxies;
 use instance::Instance;
 use ports::{INSTANCES, Ports};
 use serde_json::Value;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{env, fs, io, thread};
-use tokio::net::TcpListener;
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::sleep;
 
@@ -34,19 +33,17 @@ type Instances = Arc<Mutex<Vec<Instance>>>;
 /// Runs the three instances and the page until ctrl-c.
 pub(crate) async fn run(ports: Ports) -> Result {
     let stop = devts::ctrl_c();
-    let listener = TcpListener::bind(ports.page()).await;
-    let listener =
-        listener.map_err(|error| Error::msg(format!("cannot listen on {}: {error}", ports.page())))?;
+    let server = Server::bind(Tokio::current()?, ports.page()).await?;
     let directory = env::temp_dir().join(format!("devts-three-{}", std::process::id()));
     fs::create_dir(&directory)?;
     let instances =
         (0..INSTANCES).map(|index| Instance::new(ports, index, directory.join(index.to_string())));
     let instances = Arc::new(Mutex::new(instances.collect()));
 
-    let routes = router(instances.clone()).into_make_service_with_connect_info::<SocketAddr>();
+    let routes = router(instances.clone());
     say(format_args!("open http://{}", ports.page()));
     let result = tokio::select! {
-        served = axum::serve(listener, routes).into_future() => served,
+        () = server.serve(routes, std::future::pending()) => Ok(()),
         failed = supervise(&instances) => failed,
         () = stop => Ok(()),
     };

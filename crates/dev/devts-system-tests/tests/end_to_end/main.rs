@@ -22,6 +22,8 @@ mod first_start;
 mod flood;
 mod hostile;
 mod http;
+#[cfg(target_os = "linux")]
+mod idle_clients;
 mod jobs;
 mod lost_update;
 #[cfg(target_os = "linux")]
