@@ -11,6 +11,7 @@ from faults import start_client
 from servers import Cluster, ZooKeeper, wait_until
 
 ZK_CLI = "/usr/share/zookeeper/bin/zkCli.sh"
+# `stat` of an unreadable znode is left to `permissions.py`, because ZooKeeper refuses it only since 3.8.4.
 COMMANDS = """
 ls /
 ls /zookeeper
@@ -56,7 +57,6 @@ setAcl -s -v 0 /private digest:bob:4Tu1ZtPYAxzK0Kh0vWkXXx1b1Ws=:cdrwa
 get /private
 ls /private
 getAcl /private
-stat /private
 set /private other
 get /private/open
 delete /private/open

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Tests the example with outside programs: `checks/run.py [--control] [CHECK...]`.
 
-The checks are kazoo, faults, java, order, sessions and limits. With `--control`, ZooKeeper is tested instead.
+The checks are kazoo, faults, java, order, sessions, permissions and limits. With `--control`, ZooKeeper is tested instead.
 They need Debian's package `zookeeper`, and those in `requirements.txt`. `.ci/release zookeeper` installs them.
 """
 import multiprocessing
@@ -17,6 +17,7 @@ import java
 import kazoo_tests
 import limits
 import order
+import permissions
 import sessions
 from servers import Example, ZooKeeper, build
 
@@ -26,6 +27,7 @@ CHECKS = {
     "java": java.check,
     "order": order.check,
     "sessions": sessions.check,
+    "permissions": permissions.check,
     "limits": limits.check,
 }
 # `java` starts its own ZooKeeper, and the other checks demand more than ZooKeeper promises.

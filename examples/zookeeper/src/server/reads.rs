@@ -3,7 +3,7 @@
 use super::hub::Watcher;
 use super::watches::Target;
 use crate::tree::acl::{self, Acl, Identities};
-use crate::tree::{EventType, Tree};
+use crate::tree::{Code, EventType, Tree};
 use crate::wire::MAX_RESPONSE_BYTES;
 use crate::wire::jute::Writer;
 use crate::wire::request::{Query, Read, SetWatches};
@@ -15,7 +15,8 @@ pub(super) fn read(tree: &Tree, read: &Read, identities: &Identities, watcher: &
         check_size_of_children(tree, &read.path)?;
     }
     let body = look_up(tree, read, identities);
-    if read.sets_watch && (body.is_ok() || read.query == Query::Exists) {
+    let awaits_creation = read.query == Query::Exists && matches!(body, Err(Code::NoNode));
+    if read.sets_watch && (body.is_ok() || awaits_creation) {
         let target =
             if matches!(read.query, Query::Exists | Query::Data) { Target::Data } else { Target::Children };
         watcher.watch(target, &read.path)?;
@@ -35,7 +36,7 @@ fn check_size_of_children(tree: &Tree, path: &str) -> Result<()> {
 
 fn look_up(tree: &Tree, Read { query, path, .. }: &Read, identities: &Identities) -> Body {
     let znode = tree.znodes.get(path)?;
-    if !matches!(query, Query::Exists | Query::Acl) {
+    if *query != Query::Acl {
         znode.acl.require(acl::READ, identities)?;
     }
     let body = Writer::default();
@@ -53,9 +54,12 @@ fn look_up(tree: &Tree, Read { query, path, .. }: &Read, identities: &Identities
 /// Sets the watches of a client that has reconnected, and fires those whose change it has missed meanwhile.
 pub(super) fn set_watches(tree: &Tree, lists: SetWatches, watcher: &Watcher) -> Result<Body> {
     let SetWatches { seen_zxid, data, creation, children } = lists;
-    // This reveals no more than `exists`, which needs no permission.
     let resume = |target, path: String, missed| match missed {
-        Some(event) => watcher.notify(Notification { zxid: tree.zxid, event, path, acl: Acl::default() }),
+        Some(event) => {
+            // A deleted znode has no ACL, and `exists` shows its absence to any client too.
+            let acl = tree.znodes.get(&path).map_or_else(|_| Acl::default(), |znode| znode.acl.clone());
+            watcher.notify(Notification { zxid: tree.zxid, event, path, acl })
+        }
         None => watcher.watch(target, &path),
     };
     for path in data {
