@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Tests the example with outside programs: `checks/run.py [--control] [CHECK...]`.
 
-The checks are kazoo, faults, java, order, sessions, permissions and limits. With `--control`, ZooKeeper is tested instead.
-They need Debian's package `zookeeper`, and those in `requirements.txt`. `.ci/release zookeeper` installs them.
+The checks are kazoo, faults, java, order, sessions, permissions, limits and idle. With `--control`, ZooKeeper is tested
+instead. They need Debian's package `zookeeper`, and those in `requirements.txt`. `.ci/release zookeeper` installs them.
 """
 import multiprocessing
 import os
@@ -13,6 +13,7 @@ import tempfile
 import traceback
 
 import faults
+import idle
 import java
 import kazoo_tests
 import limits
@@ -29,6 +30,7 @@ CHECKS = {
     "sessions": sessions.check,
     "permissions": permissions.check,
     "limits": limits.check,
+    "idle": idle.check,
 }
 # `java` starts its own ZooKeeper, and the other checks demand more than ZooKeeper promises.
 FOR_THE_CONTROL = ["kazoo", "order"]

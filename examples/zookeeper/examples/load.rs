@@ -7,7 +7,7 @@ use devts_zookeeper::tree::Code;
 use devts_zookeeper::tree::acl::Acl;
 use devts_zookeeper::tree::transaction::ANY_VERSION;
 use devts_zookeeper::wire::jute::{Reader, Writer};
-use devts_zookeeper::wire::{opcode, request_codec};
+use devts_zookeeper::wire::opcode;
 use futures_util::future::{join_all, try_join_all};
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use std::collections::VecDeque;
@@ -61,7 +61,7 @@ impl Client {
     async fn connect(host: &str, mut session: Session) -> Result<Client> {
         let socket = TcpStream::connect(host).await?;
         socket.set_nodelay(true)?;
-        let mut socket = Framed::new(socket, request_codec());
+        let mut socket = Framed::new(socket, LengthDelimitedCodec::new());
         let handshake = Writer::default().int(0).long(session.seen_zxid).int(30_000).long(session.id);
         socket.send(handshake.buffer(&session.password).bool(false).finish()).await?;
         let packet = socket.next().await.context("the server has closed the connection")??;

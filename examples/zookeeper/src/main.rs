@@ -1,12 +1,14 @@
 //! Starts one instance, or three on this machine.
 
 use anyhow::{Context, Result, bail};
-use devts::Process;
+use devts::{Process, Tokio};
+use devts_example_server::connections::Connections;
 use devts_store::Store;
 use devts_zookeeper::server;
 use devts_zookeeper::tree::Tree;
 use std::env;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, lookup_host};
 use tokio::process::Command;
@@ -43,8 +45,9 @@ async fn start_one(address: SocketAddr) -> Result<()> {
         let listener =
             TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
         log::info!("listening for clients on {address}");
+        let connections = Connections::new(Arc::new(Tokio::current()?));
         // On the main thread, each batch of changes would have to wake a further thread.
-        let server = tokio::spawn(server::serve(listener, store.into(), connections_per_host));
+        let server = tokio::spawn(server::serve(listener, store.into(), connections, connections_per_host));
         tokio::select! {
             ended = AbortOnDropHandle::new(server) => ended.context("the server has failed"),
             () = process.shutdown_signal() => Ok(()),

@@ -3,6 +3,8 @@
 mod connection;
 mod handshake;
 mod hub;
+mod memory;
+mod packets;
 mod pipeline;
 mod reads;
 mod session;
@@ -11,9 +13,11 @@ mod words;
 
 use crate::tree::sessions::TICK;
 use crate::tree::{Command, Tree};
+use devts_example_server::connections::Connections;
 use devts_store::StoreHandle;
 use hub::Hub;
 use log::{info, warn};
+use memory::Budgets;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
@@ -24,12 +28,17 @@ use tokio::time::sleep;
 type Store = StoreHandle<Tree>;
 
 /// Serves until the store stops. Dropping the future closes all connections. A limit of 0 means none.
-pub async fn serve(listener: TcpListener, store: Store, connections_per_host: usize) {
+pub async fn serve(
+    listener: TcpListener,
+    store: Store,
+    connections: Connections,
+    connections_per_host: usize,
+) {
     let hub = Hub::default();
     tokio::select! {
         () = hub.keep_dispatching(&store) => {}
         () = keep_ticking(&store) => {}
-        () = keep_accepting(listener, &store, &hub, connections_per_host) => {}
+        () = keep_accepting(listener, &store, &hub, connections, connections_per_host) => {}
     }
 }
 
@@ -46,8 +55,15 @@ async fn keep_ticking(store: &Store) {
     }
 }
 
-async fn keep_accepting(listener: TcpListener, store: &Store, hub: &Hub, connections_per_host: usize) {
-    let mut connections = JoinSet::new();
+async fn keep_accepting(
+    listener: TcpListener,
+    store: &Store,
+    hub: &Hub,
+    connections: Connections,
+    connections_per_host: usize,
+) {
+    let budgets = Budgets::new();
+    let mut tasks = JoinSet::new();
     let mut hosts = Hosts::default();
     loop {
         let (socket, peer) = match listener.accept().await {
@@ -58,18 +74,23 @@ async fn keep_accepting(listener: TcpListener, store: &Store, hub: &Hub, connect
                 continue;
             }
         };
-        while connections.try_join_next().is_some() {}
-        let slot = hosts.add_connection(peer.ip());
-        if connections_per_host != 0 && Arc::strong_count(&slot) > connections_per_host {
+        while tasks.try_join_next().is_some() {}
+        let of_host = hosts.add_connection(peer.ip());
+        if connections_per_host != 0 && Arc::strong_count(&of_host) > connections_per_host {
             warn!("refused {peer}: its host has {connections_per_host} connections (MAX_CLIENT_CNXNS)");
             continue;
         }
-        let serving = handshake::serve(socket, store.clone(), hub.clone());
-        connections.spawn(async move {
-            if let Err(error) = serving.await {
+        let Some(slot) = connections.admit().await else { continue };
+        let serving = handshake::serve(socket, slot.clone(), budgets.clone(), store.clone(), hub.clone());
+        tasks.spawn(async move {
+            let served = tokio::select! {
+                served = serving => served,
+                reason = slot.closed() => Err(reason.into()),
+            };
+            if let Err(error) = served {
                 info!("closed the connection of {peer}: {error:#}");
             }
-            drop(slot);
+            drop(of_host);
         });
     }
 }

@@ -3,6 +3,7 @@
 //! The store applies commands in the order in which their calls are first polled, so no write has to wait for
 //! the reply to the one before it.
 
+use super::memory::Reservation;
 use super::session::{Session, apply};
 use crate::tree::Command;
 use crate::tree::acl::Identities;
@@ -26,11 +27,14 @@ pub(super) struct Write {
     pub(super) identities: Identities,
     /// About the memory that it takes.
     pub(super) bytes: usize,
+    pub(super) reservations: [Reservation; 2],
 }
 
 pub(super) struct Completed {
     pub(super) response: Response,
     pub(super) submitted: Instant,
+    /// Those of the write. They also stand for its response, whose size is in proportion to the request's.
+    pub(super) reservations: [Reservation; 2],
     bytes: usize,
 }
 
@@ -51,7 +55,7 @@ impl Pipeline {
     }
 
     pub(super) fn push(&mut self, write: Write, session: &Session) {
-        let Write { xid, opcodes, operations, identities, bytes } = write;
+        let Write { xid, opcodes, operations, identities, bytes, reservations } = write;
         let command =
             Command::Write { caller: session.caller, number: self.next_number, identities, operations };
         self.next_number += 1;
@@ -61,7 +65,7 @@ impl Pipeline {
             let submitted = Instant::now();
             let applied = apply(&store, command).await?;
             let response = Response { xid, zxid: applied.zxid, body: opcodes.body(applied.outcome) };
-            Ok(Completed { response, submitted, bytes })
+            Ok(Completed { response, submitted, reservations, bytes })
         };
         self.writes.push_back(call.boxed());
     }

@@ -10,18 +10,22 @@ use crate::wire::request::{Query, Read, SetWatches};
 use crate::wire::response::{Body, Notification};
 use anyhow::{Result, ensure};
 
-pub(super) fn read(tree: &Tree, read: &Read, identities: &Identities, watcher: &Watcher) -> Result<Body> {
+pub(super) fn look_up(tree: &Tree, read: &Read, identities: &Identities) -> Result<Body> {
     if matches!(read.query, Query::Children | Query::ChildrenAndStat) {
         check_size_of_children(tree, &read.path)?;
     }
-    let body = look_up(tree, read, identities);
+    Ok(body(tree, read, identities))
+}
+
+/// Sets the watch that a read asks for, unless the read has failed. Only `exists` can watch an absent znode.
+pub(super) fn set_watch(read: &Read, body: &Body, watcher: &Watcher) -> Result<()> {
     let awaits_creation = read.query == Query::Exists && matches!(body, Err(Code::NoNode));
     if read.sets_watch && (body.is_ok() || awaits_creation) {
         let target =
             if matches!(read.query, Query::Exists | Query::Data) { Target::Data } else { Target::Children };
         watcher.watch(target, &read.path)?;
     }
-    Ok(body)
+    Ok(())
 }
 
 /// Fails before a response that is too large takes any memory.
@@ -34,7 +38,7 @@ fn check_size_of_children(tree: &Tree, path: &str) -> Result<()> {
     Ok(())
 }
 
-fn look_up(tree: &Tree, Read { query, path, .. }: &Read, identities: &Identities) -> Body {
+fn body(tree: &Tree, Read { query, path, .. }: &Read, identities: &Identities) -> Body {
     let znode = tree.znodes.get(path)?;
     if *query != Query::Acl {
         znode.acl.require(acl::READ, identities)?;

@@ -88,6 +88,10 @@ impl Writer {
         self.raw(&other.0)
     }
 
+    pub fn size(&self) -> usize {
+        self.0.len()
+    }
+
     pub fn finish(self) -> Bytes {
         self.0.into()
     }

@@ -5,8 +5,6 @@ pub mod jute;
 pub mod request;
 pub mod response;
 
-use tokio_util::codec::LengthDelimitedCodec;
-
 /// ZooKeeper's default for `jute.maxbuffer`.
 pub const MAX_PACKET_BYTES: usize = 0xf_ffff;
 /// A list of children can exceed the limit of a request, as with ZooKeeper.
@@ -32,12 +30,4 @@ pub mod opcode {
     pub const AUTH: i32 = 100;
     pub const SET_WATCHES: i32 = 101;
     pub const CLOSE: i32 = -11;
-}
-
-pub fn request_codec() -> LengthDelimitedCodec {
-    LengthDelimitedCodec::builder().max_frame_length(MAX_PACKET_BYTES).new_codec()
-}
-
-pub fn response_codec() -> LengthDelimitedCodec {
-    LengthDelimitedCodec::builder().max_frame_length(MAX_RESPONSE_BYTES).new_codec()
 }
