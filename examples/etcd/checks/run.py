@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Tests the example with outside programs: `checks/run.py [etcdctl] [client] [kubernetes]`.
+"""Tests the example with outside programs: `checks/run.py [etcdctl] [client] [kubernetes] [idle]`.
 
 It needs `protoc`, `etcd`, `etcdctl`, `kube-apiserver` and `openssl` on the PATH. `.ci/release etcd` installs them.
 """
@@ -11,11 +11,12 @@ import tempfile
 
 import answers
 import client_tests
+import idle
 import kubernetes
 from servers import Cluster
 
 EXAMPLE = pathlib.Path(__file__).resolve().parent.parent
-CHECKS = {"etcdctl": answers.check, "client": client_tests.check, "kubernetes": kubernetes.check}
+CHECKS = {"etcdctl": answers.check, "client": client_tests.check, "kubernetes": kubernetes.check, "idle": idle.check}
 
 
 def main(names: list[str]) -> None:

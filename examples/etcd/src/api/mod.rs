@@ -1,7 +1,9 @@
 //! The gRPC server, and what its services share.
 
+mod clients;
 mod kv;
 mod leases;
+mod memory;
 mod status;
 mod validation;
 mod watch;
@@ -9,14 +11,21 @@ mod watch;
 use crate::machine::{Command, Engine, Reply};
 use crate::model::{Rows, read::Read};
 use devts::toolkit::unblock_disk;
+use devts_example_server::budget::SMALL_BYTES;
 use devts_store::{InvalidKind, OnDisk, StoreError, StoreHandle};
 use etcd_client::proto::*;
 use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::net::TcpListener;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::server::{Server, TcpIncoming};
+use tonic::service::Routes;
+use tonic::transport::Server;
 use tonic::{Response, Status};
+
+/// A client that does not respond to a ping within 20 s is disconnected.
+const PING_INTERVAL: Duration = Duration::from_secs(10);
 
 type Result<T = ()> = std::result::Result<T, Status>;
 type Answer<T> = Result<Response<T>>;
@@ -45,14 +54,16 @@ pub async fn serve(
     let cluster_id = store.id().await?;
     let member_id = store.disk_id().await?;
     let etcd = Etcd { store, engine, cluster_id, member_id, stopping: CancellationToken::new() };
-    let incoming = TcpIncoming::bind(address)?.with_nodelay(Some(true));
-    log::info!("serving etcd's API at {}", incoming.local_addr()?);
+    let listener = TcpListener::bind(address).await?;
+    log::info!("serving etcd's API at {}", listener.local_addr()?);
+    let routes = memory::within_budgets(Routes::new(PbKvServer::new(etcd.clone())))
+        .add_service(PbWatchServer::new(etcd.clone()).max_decoding_message_size(SMALL_BYTES))
+        .add_service(PbLeaseServer::new(etcd.clone()).max_decoding_message_size(SMALL_BYTES))
+        .add_service(PbMaintenanceServer::new(etcd.clone()).max_decoding_message_size(SMALL_BYTES));
     let server = Server::builder()
-        .add_service(PbKvServer::new(etcd.clone()))
-        .add_service(PbWatchServer::new(etcd.clone()))
-        .add_service(PbLeaseServer::new(etcd.clone()))
-        .add_service(PbMaintenanceServer::new(etcd.clone()))
-        .serve_with_incoming_shutdown(incoming, async {
+        .http2_keepalive_interval(Some(PING_INTERVAL))
+        .add_routes(routes)
+        .serve_with_incoming_shutdown(clients::accept(listener)?, async {
             shutdown.await;
             etcd.stopping.cancel();
         });
