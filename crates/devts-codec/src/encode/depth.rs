@@ -61,6 +61,7 @@ fn run_with_state_depth(state: &mut (dyn FnMut() + Send)) {
 }
 
 /// Runs a closure with the depth limit for states. The caller must provide a stack of [`STATE_STACK`] bytes.
+#[doc(hidden)]
 pub fn with_state_limit<T>(state: impl FnOnce() -> T) -> T {
     /// Restores the previous limit, even if the user's code panics.
     struct Restore(u32);
