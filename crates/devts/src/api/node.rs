@@ -68,7 +68,8 @@ pub trait Node: Sized + Send + 'static {
     /// after this hook has cleaned up that member's jobs. It must first check that the member is still in the
     /// view, with `cx.view().member(id)`. If it is, any departure is reported after the closure.
     fn peer(&mut self, event: PeerEvent, cx: &mut Context<Self>) -> impl Future<Output = ()> + Send {
-        let _ = (event, cx);
+        let _ = event;
+        cx.turn.is_default_hook = true;
         async {}
     }
 
@@ -77,6 +78,7 @@ pub trait Node: Sized + Send + 'static {
     ///
     /// The hook runs before any later events from the same emitter are handled.
     fn gap(&mut self, gap: Gap, cx: &mut Context<Self>) -> impl Future<Output = ()> + Send {
+        cx.turn.is_default_hook = true;
         let Gap { origin, first, last } = gap;
         let core = cx.core();
         let node = origin.node;
@@ -92,6 +94,7 @@ pub trait Node: Sized + Send + 'static {
     /// stays silent about an unknown broadcast event unless the node handles another event with the same
     /// prefix, such as `chat` in `chat.said`.
     fn rejected(&mut self, rejected: Rejected, cx: &mut Context<Self>) -> impl Future<Output = ()> + Send {
+        cx.turn.is_default_hook = true;
         cx.core().has_default_rejected_hook.store(true, Relaxed);
         // The driver has already logged undeliverable calls.
         if !cx.turn.is_expected_rejection && !matches!(rejected, Rejected::Undeliverable { .. }) {
@@ -103,7 +106,7 @@ pub trait Node: Sized + Send + 'static {
     /// Called during shutdown, after all queued messages have been handled. The node is still connected to
     /// the cluster.
     fn stopping(&mut self, cx: &mut Context<Self>) -> impl Future<Output = ()> + Send {
-        let _ = cx;
+        cx.turn.is_default_hook = true;
         async {}
     }
 

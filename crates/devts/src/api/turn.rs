@@ -53,6 +53,8 @@ pub(crate) struct Turn {
     /// Whether the rejection passed to the `rejected` hook is expected, and should not be logged as a
     /// warning.
     pub(crate) is_expected_rejection: bool,
+    /// Set by the default implementations of the hooks, which cannot change the state.
+    pub(crate) is_default_hook: bool,
 }
 
 /// The events of a turn that could not be decoded.
@@ -82,6 +84,7 @@ impl Turn {
             opened: None,
             undecodable: None,
             is_expected_rejection: false,
+            is_default_hook: false,
         }
     }
 

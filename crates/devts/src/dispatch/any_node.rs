@@ -101,6 +101,7 @@ impl<N: Node> AnyNode for TypedNode<N> {
         Box::pin(async {
             self.events.parts.iter().for_each(|part| part.peer(&mut self.node, &event));
             self.node.peer(event, &mut self.cx).await;
+            self.cx.turn.is_default_hook &= self.events.parts.is_empty();
         })
     }
 
@@ -116,6 +117,7 @@ impl<N: Node> AnyNode for TypedNode<N> {
         Box::pin(async {
             self.node.stopping(&mut self.cx).await;
             self.events.parts.iter().rev().for_each(|part| part.stopping(&mut self.node));
+            self.cx.turn.is_default_hook &= self.events.parts.is_empty();
         })
     }
 

@@ -9,6 +9,7 @@ mod applied;
 mod applying;
 mod backup;
 mod built_in;
+mod change_detector;
 mod confirmations;
 mod direct_changes;
 mod encoding;
@@ -42,6 +43,7 @@ use crate::sync::waiters::Woken;
 use crate::unread::Unread;
 use any_node::AnyNode;
 use applied::AppliedEvents;
+use change_detector::ChangeDetector;
 use confirmations::HeldQueries;
 use devts_proto::Life;
 use holding::waits_for_state;
@@ -83,7 +85,8 @@ pub(crate) struct Dispatch {
     unreadable: Unreadable,
     trace_contexts: TraceContexts,
     persistence: Persistence,
-    direct_changes: direct_changes::DirectChanges,
+    /// Unlike the detector in `persistence`, it keeps its baseline across a turn that emits an event.
+    direct_changes: ChangeDetector,
     /// Must be the last field, so that the exit is reported only after all other fields are dropped.
     _end: ReportEnd,
 }
@@ -122,7 +125,7 @@ impl Dispatch {
             unreadable: Unreadable::default(),
             trace_contexts: TraceContexts::new(),
             persistence: Persistence::default(),
-            direct_changes: direct_changes::DirectChanges::default(),
+            direct_changes: ChangeDetector::default(),
             _end: ReportEnd(core.clone()),
             core,
         }
@@ -169,6 +172,9 @@ impl Dispatch {
     async fn take(&mut self, item: Item) {
         if waits_for_state(&item) && !self.may_run(&item) {
             return self.hold(item).await;
+        }
+        if item.is_call() {
+            self.direct_changes.note_turn();
         }
         match item {
             Item::Joined { life, donors, join } => self.begin(life, donors, *join).await,
@@ -265,14 +271,16 @@ impl Dispatch {
     ) -> Option<T> {
         let me = self.life.unwrap_or(Life { node: self.core.node, boot: 0 });
         *self.node.turn() = Turn::new(from.unwrap_or(me));
-        self.persistence.may_change = true;
-        // What the `joined` hook imports is a part of the initial state.
-        self.direct_changes.has_unchecked_turn |= self.joined;
+        self.persistence.changes.note_turn();
         self.core.turn_counter.beat();
         self.core.turn_counter.set(Some(name.into()));
         let mark = TurnMarker::new(&self.core);
         let future = turn(&mut *self.node);
         let result = self.scheduler.guarded(&self.core, (name, mark), future).await;
+        // What the `joined` hook imports is a part of the initial state.
+        if self.joined && !self.node.turn().is_default_hook {
+            self.direct_changes.note_turn();
+        }
         self.finish_turn(result)
     }
 

@@ -10,6 +10,7 @@
 //! that the next process handles them during replay.
 
 use super::Dispatch;
+use super::change_detector::{Change, ChangeDetector};
 use super::encoding::encode_in_background;
 use crate::api::state_hooks::Snapshot;
 use crate::data::log::{Log, Mode, TurnKind};
@@ -52,43 +53,17 @@ pub(super) struct Persistence {
     len: usize,
     encoding_time: Duration,
     next: Duration,
-    /// The checksum of the last encoded state, or `None` if events may have changed the state since.
-    compared: Option<u32>,
-    /// Whether a call, closure or hook has run since the state was last checked for changes.
-    pub(super) may_change: bool,
-    unpersisted: Unpersisted,
+    pub(super) changes: ChangeDetector,
+    /// Whether the state has changes that replaying the journal would not reproduce. That is uncertain if both
+    /// event handlers and other code have run, for example in a call that emits an event.
+    unpersisted: Change,
     /// Whether an `Item::Store` is scheduled.
     planned: bool,
-    /// The time at which the rate-limited write for [`Unpersisted::Unknown`] is scheduled.
+    /// The time at which the rate-limited write for [`Change::Possible`] is scheduled.
     deferred: Duration,
 }
 
-/// Whether the state has changes that replaying the journal would not reproduce.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Unpersisted {
-    #[default]
-    Nothing,
-    /// The state may have changed, but both event handlers and other code have run (for example, a call that
-    /// emits an event). It is therefore unknown whether replay would reproduce the change.
-    Unknown,
-    Changes,
-}
-
 impl Persistence {
-    /// Compares a newly encoded state with the previous encoding, and records whether a call, closure or hook
-    /// has changed it.
-    fn compare(&mut self, state: &[u8]) {
-        let now = crc32c::crc32c(state);
-        let before = self.compared.replace(now);
-        if std::mem::take(&mut self.may_change) && before != Some(now) {
-            self.unpersisted = self.unpersisted.max(if before.is_some() {
-                Unpersisted::Changes
-            } else {
-                Unpersisted::Unknown
-            });
-        }
-    }
-
     /// Returns whether the state was large when it was last measured.
     pub(super) fn is_large(&self) -> bool {
         self.len > SMALL_STATE
@@ -98,7 +73,7 @@ impl Persistence {
     fn large_pause(&self) -> Duration {
         let at_rate = |rate: u64| Duration::from_secs(self.len as u64 / rate);
         let pause = at_rate(LARGE_RATE).max(LARGE_STORE_AFTER);
-        if self.compared.is_some() || self.unpersisted == Unpersisted::Changes {
+        if self.changes.has_baseline() || self.unpersisted == Change::Certain {
             pause
         } else {
             pause.max(at_rate(UNPROVEN_RATE).min(MAX_UNPROVEN_PAUSE))
@@ -108,7 +83,7 @@ impl Persistence {
     /// Returns the earliest time at which the state may be persisted.
     fn due(&self) -> Duration {
         match self.stored {
-            Some(at) if self.unpersisted == Unpersisted::Unknown => {
+            Some(at) if self.unpersisted == Change::Possible => {
                 at + Duration::from_millis(self.len as u64 * 1000 / RATE)
             }
             _ => Duration::ZERO,
@@ -125,56 +100,50 @@ impl Dispatch {
             Item::OwnEvents { .. } => TurnKind::OwnEvents,
             _ => TurnKind::Other,
         };
-        let is_call = matches!(
-            item,
-            Item::Calls { .. } | Item::Open { .. } | Item::OwnCall { .. } | Item::OwnOpen { .. }
-        );
-        let is_other = is_call || matches!(item, Item::Job(_) | Item::Peer(_));
-        let persistence = &self.persistence;
+        let is_other = item.is_call() || matches!(item, Item::Job(_) | Item::Peer(_));
+        let changes = &self.persistence.changes;
         // Checksum the state between event handlers and other code (calls, closures, hooks), so that it is
         // known which of the two made a change.
-        if (persistence.may_change && (is_other || handles != TurnKind::Other))
-            || (persistence.compared.is_none() && is_other)
+        if (changes.has_unchecked_turn() && (is_other || handles != TurnKind::Other))
+            || (!changes.has_baseline() && is_other)
         {
             self.compare();
         }
         self.core.log.iter().for_each(|log| log.hold(handles));
-        self.persistence.may_change |= is_call; // hooks and closures set this in `turn`
-        self.direct_changes.has_unchecked_turn |= is_call;
+        if item.is_call() {
+            self.persistence.changes.note_turn(); // `turn` does so for hooks and closures
+        }
         if handles != TurnKind::Other {
-            self.direct_changes.forget_checksum();
+            self.direct_changes.forget_baseline();
         }
     }
 
     /// Notes that a snapshot of `len` bytes is about to be restored or merged.
     pub(super) fn note_applied_state(&mut self, len: usize) {
-        self.direct_changes.forget_checksum();
-        let persistence = &mut self.persistence;
-        persistence.compared = None;
-        persistence.unpersisted = persistence.unpersisted.min(Unpersisted::Unknown);
-        // Turns are compared only if the state is known to be small, and those right after a start need that
-        // too.
-        if persistence.len == 0 && len <= SMALL_STATE && !self.hooks.encodes_in_background {
-            persistence.len = len;
+        self.direct_changes.forget_baseline();
+        self.persistence.changes.forget_baseline();
+        self.persistence.unpersisted = self.persistence.unpersisted.min(Change::Possible);
+        self.note_len_of_state(len);
+    }
+
+    /// Notes the size of a state that has not been encoded yet. Turns are compared only if the state is known
+    /// to be small, and those right after a start need that too.
+    pub(super) fn note_len_of_state(&mut self, len: usize) {
+        if self.persistence.len == 0 && len <= SMALL_STATE && !self.hooks.encodes_in_background {
+            self.persistence.len = len;
         }
+    }
+
+    /// Returns whether the state is small, and has to be checked for changes.
+    pub(super) fn is_comparable(&self) -> bool {
+        let is_stored = self.joined && self.core.log.is_some() && !self.core.event_sourced.load(Relaxed);
+        is_stored && (1..=SMALL_STATE).contains(&self.persistence.len)
     }
 
     /// Encodes the state to detect a change, if it is small and the time budget allows.
     fn compare(&mut self) {
-        let is_small = (1..=SMALL_STATE).contains(&self.persistence.len);
-        let is_stored = self.joined && self.core.log.is_some() && !self.core.event_sourced.load(Relaxed);
-        if is_stored && is_small && self.scheduler.now() >= self.persistence.next {
+        if self.is_comparable() && self.scheduler.now() >= self.persistence.next {
             self.take_state(false);
-        }
-    }
-
-    /// Checks the calls, closures and hooks that have not been checked yet.
-    pub(super) fn detect_changes(&mut self) {
-        if self.direct_changes.has_unchecked_turn && self.persistence.compared.is_some() {
-            self.take_state(false);
-        }
-        if self.direct_changes.has_unchecked_turn {
-            self.check_direct_changes(None);
         }
     }
 
@@ -184,9 +153,9 @@ impl Dispatch {
         let Some(log) = self.core.log.clone() else { return };
         log.release();
         if log.has_repeatable_turns() {
-            self.persistence.compared = None;
+            self.persistence.changes.forget_baseline();
         }
-        if self.joined && self.persistence.may_change {
+        if self.joined && self.persistence.changes.has_unchecked_turn() {
             self.plan_store();
         }
         if self.joined && log.needs_checkpoint() {
@@ -216,7 +185,7 @@ impl Dispatch {
         if log.mode() == Mode::Full || log.needs_checkpoint() {
             return; // a checkpoint follows at the end of this item, or once the disk has space
         }
-        if !self.persistence.may_change && self.persistence.unpersisted == Unpersisted::Nothing {
+        if !self.persistence.changes.has_unchecked_turn() && self.persistence.unpersisted == Change::None {
             return;
         }
         // A state that may be large must not be encoded in a turn just to measure it.
@@ -227,7 +196,7 @@ impl Dispatch {
         if self.persistence.is_large() {
             return self.store_large_changes();
         }
-        if !self.persistence.may_change && self.scheduler.now() < self.persistence.due() {
+        if !self.persistence.changes.has_unchecked_turn() && self.scheduler.now() < self.persistence.due() {
             return self.defer_store();
         }
         let Some(state) = self.take_state(false) else { return };
@@ -238,7 +207,7 @@ impl Dispatch {
             return;
         }
         match self.persistence.unpersisted {
-            Unpersisted::Nothing => {}
+            Change::None => {}
             _ if self.scheduler.now() >= self.persistence.due() => self.store(state, false),
             _ => self.defer_store(),
         }
@@ -264,12 +233,12 @@ impl Dispatch {
         }
         // Without events since the last encoding, a comparison can prove that all calls were reads.
         let may_be_unchanged =
-            self.persistence.compared.is_some() && self.persistence.unpersisted == Unpersisted::Nothing;
+            self.persistence.changes.has_baseline() && self.persistence.unpersisted == Change::None;
         if !may_be_unchanged || self.hooks.encodes_in_background {
             return self.checkpoint();
         }
         let Some(state) = self.take_state(false) else { return };
-        if self.persistence.unpersisted != Unpersisted::Nothing && self.claim_checkpoint() {
+        if self.persistence.unpersisted != Change::None && self.claim_checkpoint() {
             // No turn has run since the encoding, so the checkpoint can reuse it.
             let event_set = self.applied_events(true);
             self.store(StoredState { event_set, ..state }, true);
@@ -297,7 +266,7 @@ impl Dispatch {
     }
 
     fn checkpoint_in_background(&mut self, log: Arc<Log>) {
-        self.check_direct_changes(None);
+        self.assume_direct_changes();
         let event_set = self.applied_events(true);
         let frozen = match self.take_snapshot(Ok) {
             Ok(frozen) => frozen,
@@ -333,7 +302,7 @@ impl Dispatch {
         let Some(log) = self.core.log.clone() else { return };
         self.persistence.checksum = if state.bytes.len() > SMALL_STATE { 0 } else { checksum(&state) };
         self.persistence.stored = Some(self.scheduler.now());
-        self.persistence.unpersisted = Unpersisted::Nothing;
+        self.persistence.unpersisted = Change::None;
         log.store(state, is_checkpoint);
     }
 
@@ -342,7 +311,7 @@ impl Dispatch {
     ///
     /// Returns `None` if the snapshot fails, or after a fatal panic, which may have left the state half
     /// updated.
-    fn take_state(&mut self, is_checkpoint: bool) -> Option<StoredState> {
+    pub(super) fn take_state(&mut self, is_checkpoint: bool) -> Option<StoredState> {
         if self.ended.is_some() {
             return None;
         }
@@ -353,9 +322,13 @@ impl Dispatch {
         self.persistence.next = self.scheduler.now() + self.persistence.encoding_time * SHARE;
         let (state, schema) = encoded.inspect_err(|why| self.report_failure(why, is_checkpoint)).ok()?;
         self.persistence.len = state.len();
-        self.persistence.compare(&state);
-        self.check_direct_changes(self.persistence.compared);
-        // The set was taken before this check.
+        let checksum = crc32c::crc32c(&state);
+        self.persistence.unpersisted =
+            self.persistence.unpersisted.max(self.persistence.changes.check(checksum));
+        let direct_change = self.direct_changes.check(checksum);
+        self.record_direct_change(direct_change);
+        // The event set was copied together with the cut of the log, before the encoding could reveal a
+        // direct change. That change must not reach the disk without its marker.
         if self.event_set.may_have_changes_without_events() {
             event_set.note_change_without_event();
         }

@@ -190,6 +190,11 @@ impl Item {
         matches!(self, Item::Peer(PeerEvent::Left(_) | PeerEvent::Failed(_)))
     }
 
+    /// Returns whether the item is a send, a request or the opening of a channel.
+    pub(crate) fn is_call(&self) -> bool {
+        matches!(self, Item::Calls { .. } | Item::Open { .. } | Item::OwnCall { .. } | Item::OwnOpen { .. })
+    }
+
     /// Returns whether the item is a closure or a self-addressed message. These keep their relative order.
     pub(crate) fn is_own(&self) -> bool {
         matches!(

@@ -1,5 +1,7 @@
 //! Tests an old disk that returns after an empty replacement has taken over. Runs in virtual time.
 
+mod direct_changes;
+
 use crate::common::workers::{Worker, worker};
 use devts::sim::{Fault, Machine, World};
 use devts::toolkit::backup::{BackupRequest, BackupResponse, Generation, Mode};

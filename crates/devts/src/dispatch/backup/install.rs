@@ -30,6 +30,7 @@ impl Dispatch {
             let Ok(Ok((state, _))) = encoded else { return };
             let (len, checksum) = digest(&state);
             self.backups.initial = Some((len, checksum));
+            self.note_len_of_state(state.len());
             if !self.hooks.merge && !is_all_zeros(&state) {
                 self.event_set.note_initial_checksum(checksum);
             }

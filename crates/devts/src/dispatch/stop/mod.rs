@@ -37,6 +37,7 @@ impl Dispatch {
         }
         if self.joined {
             if self.stop_progress.claim_last_hook() {
+                self.take_baseline();
                 self.turn(None, "Node::stopping", |node| node.stopping()).await;
                 if self.ended.is_none() && self.core.outbox().refuse_own(true) {
                     self.core.mailbox.push(Item::Stop);

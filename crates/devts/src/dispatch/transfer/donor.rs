@@ -146,6 +146,7 @@ impl Dispatch {
     }
 
     fn send_snapshot(&mut self, request: &StateRequest, own_position: u64) {
+        self.detect_direct_changes();
         let mut vector = self.event_set.listed.clone();
         vector.extend(self.event_set.forgotten.in_order());
         if let Some(life) = self.life {

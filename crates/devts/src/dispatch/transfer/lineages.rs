@@ -118,7 +118,7 @@ impl Dispatch {
 
     /// Classifies the state, which it encodes unless it is known to be large.
     async fn examine_content(&mut self) -> Content {
-        self.detect_changes();
+        self.detect_direct_changes();
         let checkpoint_len = self.core.log.as_ref().and_then(|log| log.checkpoint_len());
         let is_large = self.persistence.is_large() || checkpoint_len.is_some_and(|len| len > SMALL_STATE);
         if !is_large
