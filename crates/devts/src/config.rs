@@ -233,7 +233,7 @@ pub enum OnMinority {
 pub(crate) enum MinorityRule {
     Continue,
     Stop,
-    /// Stop only if three or more nodes have run together, and failures have left no majority of them.
+    /// Stop only if failures have left no majority of the [roster](crate::data::roster).
     StopIfLost,
 }
 

@@ -5,7 +5,7 @@ use super::env::peer::Backoff;
 use super::env::{gossip, infos};
 use super::events::credit;
 use super::events::ignorers::Ignored;
-use super::join::Seed;
+use super::join::{Admits, Seed};
 use super::rpc::RequestArgs;
 use super::{CallError, ChannelEnd, CloseReason, Engine, Outcome, RunMark, Stage, StateRefusal, Target, rpc};
 use crate::claim::{TypeEntry, Vector};
@@ -108,9 +108,16 @@ impl Engine {
     /// Sets whether this node admits joiners, which it does by default.
     ///
     /// A node that is about to stop because it is in a minority should refuse joiners. Otherwise a restarted
-    /// node would rejoin the same minority every time.
+    /// node would rejoin the same minority every time. It still admits a joiner that gives it a majority of
+    /// the expected nodes.
     pub fn admit_joiners(&mut self, admits: bool) {
-        self.join.refuses_joiners = !admits;
+        self.join.admits = if admits { Admits::All } else { Admits::CompletingMajority };
+    }
+
+    /// Refuses all joiners except `nodes`, until the next call of [`Engine::admit_joiners`]. It is for a node
+    /// whose majority is not that of the expected nodes.
+    pub fn admit_only(&mut self, nodes: Vec<NodeId>) {
+        self.join.admits = Admits::Only(nodes);
     }
 
     /// Stops this node from testing the advertised addresses of its peers. Must precede [`Engine::join`].

@@ -8,7 +8,7 @@ use super::env::ClosedLink;
 use super::env::link::{ConnectionId, DialPurpose, Link, Phase};
 use super::events::credit;
 use super::join::handshake::{LinkPriority, SHORT_LIVED_LINK};
-use super::join::{SeedStatus, Welcome, dial_back, duplicate_id, founding, handshake};
+use super::join::{SeedStatus, Welcome, dial_back, duplicate_id, handshake};
 use super::relay::{forward, paths};
 use super::{CloseReason, DialFailure, Engine, Output, Refusal, Stage};
 use crate::id::{Life, LinkId, NodeId};
@@ -214,8 +214,8 @@ impl Engine {
             self.join.on_hello_while_joining(&mut self.env, id, hello);
             return true;
         }
-        let refuses_joiners = self.env.members.me().is_guest()
-            || (self.join.refuses_joiners && !founding::completes_majority(&self.env, &hello.kind));
+        let refuses_joiners =
+            self.env.members.me().is_guest() || !self.join.admits.includes(&self.env, hello);
         if !dialled && hello.joining && refuses_joiners {
             handshake::refuse(&mut self.env, id, Refusal::Leaving);
             return true;

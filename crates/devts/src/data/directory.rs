@@ -3,8 +3,8 @@
 use super::format::{self, Content, Header, Identity, Owner};
 use super::manifest::{MANIFEST, Manifest};
 use super::names::{
-    LOCK, NEW, README, README_TITLE, RECORD, RESERVE, TAIL, TAKE_OVER, is_unfinished, number, numbers,
-    segment_name, state_name,
+    LOCK, NEW, README, README_TITLE, RECORD, RESERVE, ROSTER, TAIL, TAKE_OVER, is_unfinished, number,
+    numbers, segment_name, state_name,
 };
 use super::{DataError, Found, first_start};
 use devts_rt::{Disk, File, Lock, is_full};
@@ -142,7 +142,7 @@ fn open_state(disk: &dyn Disk, number: u64, segment: &Header) -> Option<StateFil
 /// start.
 fn make_private(disk: &dyn Disk, names: &[String]) {
     let is_own = |name: &&String| {
-        number(name).is_some() || [LOCK, MANIFEST, RECORD, RESERVE, TAIL].contains(&name.as_str())
+        number(name).is_some() || [LOCK, MANIFEST, RECORD, RESERVE, ROSTER, TAIL].contains(&name.as_str())
     };
     names.iter().filter(is_own).for_each(|name| _ = disk.make_private(name));
 }

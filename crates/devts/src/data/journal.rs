@@ -11,6 +11,7 @@ use super::format::{FRAME, Header, Identity, MAX_PAYLOAD, Owner, seal};
 use super::manifest::Manifest;
 use super::names::{LOCK, SET_ASIDE, TAIL, TAKE_OVER, segment_name};
 use super::reserve::Reserve;
+use super::roster::RosterFile;
 use super::{Checkpoint, DataError, RecordFile, first_start};
 use bytes::Bytes;
 use devts_rt::{Disk, is_full};
@@ -219,6 +220,10 @@ impl Journal {
     pub fn keep_record(&mut self, record: Arc<RecordFile>) {
         record.set_directory(self.disk.clone(), &self.lock);
         self.record = Some(record);
+    }
+
+    pub(crate) fn roster_file(&self) -> RosterFile {
+        RosterFile { disk: self.disk.clone(), lock: Arc::downgrade(&self.lock) }
     }
 
     /// Fails if the journal must not be written to. No data reaches the disk ahead of its cluster's id.

@@ -36,6 +36,7 @@ pub(crate) mod record;
 mod record_file;
 mod recovered;
 mod reserve;
+pub(crate) mod roster;
 mod unused;
 pub(crate) mod writer;
 

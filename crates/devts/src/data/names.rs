@@ -8,6 +8,8 @@ pub(super) const COPY: &str = "copy-of-another-node";
 pub(super) const SET_ASIDE: &str = "set-aside";
 /// The node's copy of the cluster record.
 pub(super) const RECORD: &str = "devts.cluster";
+/// The nodes of which this one needs a majority.
+pub(super) const ROSTER: &str = "devts.roster";
 /// The running node holds a lock on this file.
 pub(super) const LOCK: &str = "lock";
 /// Explains the directory to operators.

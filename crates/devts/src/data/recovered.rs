@@ -2,6 +2,7 @@
 //! and the events that peers may still need.
 
 use super::record::{Record, Run, StoredState, TypeTables, next};
+use super::roster::Roster;
 use super::{DataError, Found};
 use crate::event_set::{EventSet, Gap, Gaps};
 use devts_proto::claim::Vector;
@@ -32,6 +33,8 @@ pub(crate) struct Recovered {
     pub(crate) len: usize,
     /// Whether this process has created the directory.
     pub(crate) is_new: bool,
+    /// Read from its own file.
+    pub(crate) roster: Roster,
 }
 
 impl Recovered {

@@ -34,7 +34,7 @@ impl Driver {
         } else if self.stopping.is_none() {
             self.review_census(now);
             self.report_alone(now);
-            self.stop_in_minority(now);
+            self.enforce_minority_rule(now);
         }
     }
 

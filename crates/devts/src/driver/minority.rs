@@ -3,113 +3,100 @@
 use super::Driver;
 use crate::api::handle::StopError;
 use crate::config::MinorityRule;
-use crate::message::record::Holding;
 use crate::node_core::Cause;
-use devts_proto::Instant;
 use devts_proto::engine::{ChangeKind, MemberChange};
-use devts_proto::member::State;
+use devts_proto::{Instant, NodeId};
 use log::Level;
 use std::time::Duration;
 
 /// The lower bound for `minority_timeout`. A founder has no majority until the other nodes have joined.
-const LEAST_MINORITY_TIMEOUT: Duration = Duration::from_secs(1);
-/// The smallest number of nodes of which one can fail without taking the majority with it.
-const LEAST_SIZE: usize = 3;
+const MIN_MINORITY_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Minority {
     since: Option<Instant>,
-    /// How many nodes of this kind have run at the same time, up to `expect`, without those that have left
-    /// gracefully. All nodes of a process share `expect`, so a kind may have fewer nodes than that.
-    size: usize,
+    /// Whether the roster or the members of this node's kind have changed since the last review. For a stored
+    /// roster, it stays set until the join, so that a node on the minority side never serves.
+    pub(super) needs_review: bool,
+}
+
+/// A node's lack of a majority.
+struct Shortfall {
+    members: usize,
+    expected: usize,
+    /// The nodes of which any one would restore the majority, or `None` if any node of the kind counts.
+    decisive: Option<Vec<NodeId>>,
 }
 
 impl Driver {
-    /// Determines the size of the kind at the join. A process that a node of another kind admits on the
-    /// minority side knows of the majority only as failed members, and must not serve.
-    pub(super) fn note_size_at_join(&mut self, now: Instant) {
-        if self.core.minority_rule != MinorityRule::StopIfLost {
-            return;
-        }
-        let expected = self.core.config.engine.expect;
-        // A node without data has replaced the failed members, or cannot start without them anyway.
-        let has_data = self.core.founding.holding() == Holding::Data;
-        let peers = if has_data { self.count_concurrent_peers(now) } else { 0 };
-        self.minority.size = self.count_own_kind(expected).max(peers + 1).min(expected);
-        self.stop_in_minority(now);
+    /// Requests a review if the change can affect the majority of the roster.
+    pub(super) fn note_change_of_majority(&mut self, change: &MemberChange) {
+        self.minority.needs_review |= !self.roster.current.is_empty()
+            && change.kind != ChangeKind::Updated
+            && change.member.kind == self.core.kind;
     }
 
-    /// Returns how many of the running and failed nodes of this kind have run at the same time. Members also
-    /// remember the predecessors of a node whose disk has been replaced, which have run one after another.
-    fn count_concurrent_peers(&self, now: Instant) -> usize {
-        let wall = self.core.runtime.wall();
-        let peers = self.engine.known().filter(|known| known.claim.kind == self.core.kind);
-        let lifetimes = peers.filter_map(|known| {
-            let ended = match known.state {
-                State::Alive => Duration::MAX,
-                State::Down(removed) => wall.saturating_sub(now.since(removed) + known.out_before),
-                State::Left(_) => return None,
-            };
-            Some(Duration::from_micros(known.claim.life.boot)..ended)
-        });
-        let lifetimes = Vec::from_iter(lifetimes);
-        // A replacement can start before the failure of its predecessor has been detected.
-        let least_overlap = self.core.config.engine.silent_after * 3;
-        let count_running = |at: Duration| {
-            lifetimes.iter().filter(|life| life.start <= at && at + least_overlap <= life.end).count()
+    /// Enforces the rule in three steps. A node without a majority fails `can_serve()` at once, refuses
+    /// joiners after half of its timeout, and stops after all of it. Called about once per second, and after
+    /// each change.
+    pub(super) fn enforce_minority_rule(&mut self, now: Instant) {
+        if !self.joined || self.stopping.is_some() {
+            return;
+        }
+        let shortfall = match self.core.minority_rule {
+            MinorityRule::Continue => None,
+            MinorityRule::Stop => self.shortfall_of_expected(),
+            MinorityRule::StopIfLost => {
+                let shortfall = self.shortfall_of_roster(now);
+                self.core.condition.set_in_minority(shortfall.is_some());
+                shortfall
+            }
         };
-        lifetimes.iter().map(|life| count_running(life.start)).max().unwrap_or(0)
-    }
-
-    pub(super) fn update_size(&mut self, change: &MemberChange) {
-        if self.core.minority_rule != MinorityRule::StopIfLost || change.member.kind != self.core.kind {
-            return;
-        }
-        let size = self.minority.size.saturating_sub(usize::from(change.kind == ChangeKind::Left));
-        // A deployment may start the successor first, and the departure then leaves no vacancy.
-        self.minority.size = size.max(self.count_own_kind(self.core.config.engine.expect));
-    }
-
-    /// Stops a node that has been without a majority for too long. Called about once per second.
-    pub(super) fn stop_in_minority(&mut self, now: Instant) {
-        let majority = self.required_members();
-        let members = self.count_own_kind(majority);
-        let is_in_minority = members < majority;
-        if self.core.minority_rule == MinorityRule::StopIfLost {
-            self.core.condition.set_in_minority(is_in_minority);
-        }
-        if !is_in_minority {
+        self.minority.needs_review = false;
+        self.keep_roster_saved();
+        let Some(Shortfall { members, expected, decisive }) = shortfall else {
             if self.minority.since.take().is_some() {
                 self.engine.admit_joiners(true);
             }
             return;
-        }
-        let core = &self.core;
-        let since = *self.minority.since.get_or_insert(now);
-        let timeout = core.config.minority_timeout.max(LEAST_MINORITY_TIMEOUT);
+        };
+        let waited = now.since(*self.minority.since.get_or_insert(now));
+        let timeout = self.core.config.minority_timeout.max(MIN_MINORITY_TIMEOUT);
         // A node in a minority admits joiners only during the first half of its timeout. Otherwise the
         // minority could stay alive forever, with each node restarting and rejoining through another. By the
         // time this node has stopped and restarted, any node that it admitted is in the second half of its
         // own timeout, and refuses it.
-        self.engine.admit_joiners(now.since(since) < timeout / 2);
-        if now.since(since) >= timeout {
-            let expected = core.config.engine.expect;
-            core.log_line(Level::Warn, "devts::membership", StopError::Minority { members, expected });
-            core.stop(Cause::Minority { members, expected });
+        match decisive {
+            Some(nodes) if waited >= timeout / 2 => self.engine.admit_only(nodes),
+            _ => self.engine.admit_joiners(waited < timeout / 2),
+        }
+        if waited >= timeout {
+            self.core.log_line(Level::Warn, "devts::membership", StopError::Minority { members, expected });
+            self.core.stop(Cause::Minority { members, expected });
         }
     }
 
-    /// Returns how many members of its kind this node needs, itself included.
-    fn required_members(&self) -> usize {
-        match self.core.minority_rule {
-            MinorityRule::Stop => self.core.config.engine.expect / 2 + 1,
-            MinorityRule::StopIfLost if self.minority.size >= LEAST_SIZE => self.minority.size / 2 + 1,
-            MinorityRule::StopIfLost | MinorityRule::Continue => 0,
-        }
+    fn shortfall_of_expected(&self) -> Option<Shortfall> {
+        let expected = self.core.config.engine.expect;
+        let quorum = expected / 2 + 1;
+        // Counting stops at the quorum, because a view can have 2 000 members.
+        let members = self.engine.view().filter(|claim| claim.kind == self.core.kind).take(quorum).count();
+        (members < quorum).then_some(Shortfall { members, expected, decisive: None })
     }
 
-    /// Counting stops at `limit`, because a view can have 2 000 members.
-    fn count_own_kind(&self, limit: usize) -> usize {
-        self.engine.view().filter(|claim| claim.kind == self.core.kind).take(limit).count()
+    fn shortfall_of_roster(&mut self, now: Instant) -> Option<Shortfall> {
+        let census = self.revise_roster(now);
+        let roster = &self.roster.current;
+        let missing = roster.missing(&census);
+        let members = roster.len() - missing.len();
+        let decisive = if members + 1 == roster.quorum() { missing } else { Vec::new() };
+        let shortfall = Shortfall { members, expected: roster.len(), decisive: Some(decisive) };
+        (members < roster.quorum()).then_some(shortfall)
+    }
+
+    /// Returns whether the other members should see this node's stop as a departure. One in a minority must
+    /// count as failed, or its side would shrink the roster until it has a majority.
+    pub(super) fn may_depart(&self) -> bool {
+        !self.core.condition.is_in_minority()
     }
 }

@@ -28,6 +28,7 @@ mod own_channels;
 mod record;
 pub(crate) mod resolver;
 mod reunion;
+mod roster;
 mod routing;
 mod startup;
 mod state_requests;
@@ -61,6 +62,7 @@ use minority::Minority;
 use outnumbered::Census;
 use record::RecordUpkeep;
 use reunion::Reunion;
+use roster::RosterUpkeep;
 use routing::Routing;
 use startup::StartupWait;
 use state_requests::StateRequests;
@@ -120,6 +122,7 @@ pub(crate) struct Driver {
     record: RecordUpkeep,
     reunion: Reunion,
     census: Census,
+    roster: RosterUpkeep,
     remnants: Remnants,
     name_watcher: NameWatcher,
     /// The time at which the periodic checks are next due.
@@ -211,6 +214,7 @@ impl Driver {
             record: RecordUpkeep::default(),
             reunion: Reunion::default(),
             census: Census::default(),
+            roster: RosterUpkeep::default(),
             remnants: Remnants::default(),
             name_watcher,
             checks_at: now + WATCHDOG_INTERVAL,
@@ -352,10 +356,12 @@ impl Driver {
             let stopping = Stopping { drained: true, ..Stopping::new(now, Duration::ZERO) };
             self.stopping.get_or_insert(stopping).deadline = now;
         }
+        let is_saving_roster = self.stopping.is_some() && self.save_final_roster();
         let Some(stopping) = &mut self.stopping else { return };
         let overdue = now >= stopping.deadline;
         let written = !self.intake.is_waiting()
             && !self.record.is_saving()
+            && !is_saving_roster
             && self.core.log.as_ref().is_none_or(|log| log.is_idle());
         let all_sent = stopping.drained && written && self.core.outbox().is_empty() && self.calls.is_empty();
         let all_acknowledged = all_sent && self.engine.is_flushed();
@@ -405,7 +411,9 @@ impl Driver {
                 "leaving, although some members have not acknowledged everything",
             );
         }
-        self.engine.leave(now);
+        if self.may_depart() {
+            self.engine.leave(now);
+        }
         self.perform_outputs(now);
         self.links.close_all();
     }

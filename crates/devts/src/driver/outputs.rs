@@ -61,7 +61,7 @@ impl Driver {
                     }
                     self.note_reunion(now, &change);
                     self.update_census(&change);
-                    self.update_size(&change);
+                    self.note_change_of_majority(&change);
                     self.member_changed(now, &change);
                 }
                 Output::ClusterRecord => self.record.needs_review = true,
@@ -71,6 +71,9 @@ impl Driver {
         }
         if !self.changes.is_empty() {
             self.publish_view();
+        }
+        if self.minority.needs_review {
+            self.enforce_minority_rule(now);
         }
         if self.record.needs_review {
             self.review_record(now);
@@ -187,7 +190,8 @@ impl Driver {
             Announcement::UnreadRank(rank) => self.items.push_back(Item::UnreadRank { of: by, rank }),
             Announcement::Generation(generation) => self.pass(Item::Generation { of: by, generation }),
             Announcement::Lineages(lineages) => self.pass(Item::Lineages { of: by, lineages }),
-            Announcement::EncodingSnapshot(None) => {}
+            Announcement::Roster { kind, roster } if kind == self.core.kind => self.adopt_roster(*roster),
+            Announcement::Roster { .. } | Announcement::EncodingSnapshot(None) => {}
             Announcement::EncodingSnapshot(Some(_)) => {
                 self.core.awaited.encoding(by.node, self.core.runtime.now())
             }
@@ -220,7 +224,7 @@ impl Driver {
         self.name_watcher.start(&self.core);
         self.take_census_at_join();
         self.note_origins(now);
-        self.note_size_at_join(now);
+        self.roster.joined_at = now;
         let join = Box::new(self.join_point(now));
         self.items.push_back(Item::Joined { life, donors, join });
         self.items.extend(self.duplicate_id.take().map(Item::Peer));

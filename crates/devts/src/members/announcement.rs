@@ -5,6 +5,7 @@
 //!
 //! The key `info` is not an announcement. The engine sends no `Shape` frame for it.
 
+use crate::data::roster::Roster;
 use crate::event_set::{Generation, Lineage};
 use crate::members::status::STATUS;
 use crate::unread::UnreadRank;
@@ -16,6 +17,7 @@ const GAP_RANK: &str = "state gaps";
 const UNREAD_RANK: &str = "state unread";
 const GENERATION: &str = "state generation";
 const LINEAGES: &str = "state lineages";
+const ROSTER: &str = "state roster";
 const ENCODING_SNAPSHOT: &str = "encoding state";
 const SNAPSHOT_FAILURE: &str = "no state";
 const UNAVAILABLE: &str = "unavailable";
@@ -35,6 +37,11 @@ pub(crate) enum Announcement {
     Generation(Generation),
     /// The lineages of the sender's state, oldest first.
     Lineages(Vec<Lineage>),
+    /// The sender's roster. It names the kind, because it can arrive before the sender is in the view.
+    Roster {
+        kind: String,
+        roster: Box<Roster>,
+    },
     UnreadRank(UnreadRank),
     /// For how long the sender has been encoding a snapshot, or `None` once it has finished.
     EncodingSnapshot(Option<Duration>),
@@ -88,6 +95,7 @@ impl Announcement {
                 let texts = lineages.iter().map(|Lineage { founded, tag }| format!("{founded}.{tag}"));
                 (LINEAGES, Vec::from_iter(texts).join(" "))
             }
+            Self::Roster { kind, roster } => (ROSTER, format!("{}\n{kind}", roster.encode())),
             Self::UnreadRank(UnreadRank { kept, partial, uncovered, late }) => {
                 (UNREAD_RANK, format!("{kept} {partial} {uncovered} {late}"))
             }
@@ -133,6 +141,10 @@ impl Announcement {
                     Some(Lineage { founded: founded.parse().ok()?, tag: tag.parse().ok()? })
                 };
                 Self::Lineages(list.split(' ').map(decode).collect::<Option<_>>()?)
+            }
+            (ROSTER, text) => {
+                let (roster, kind) = text.split_once('\n')?;
+                Self::Roster { kind: kind.into(), roster: Box::new(Roster::decode(roster)?) }
             }
             (ENCODING_SNAPSHOT, "") => Self::EncodingSnapshot(None),
             (ENCODING_SNAPSHOT, millis) => {
@@ -192,6 +204,15 @@ mod tests {
         assert_eq!(decode("state lineages", "0.0 1800.7").as_ref(), Some(&lineages));
         assert_eq!(lineages.encode(), ("state lineages".into(), "0.0 1800.7".into()));
         assert_eq!(decode("state lineages", ""), None);
+    }
+
+    #[test]
+    fn roster_has_a_stable_text() {
+        let text = "1800 1 1,2,a 7\nshop index";
+        let roster = decode("state roster", text).unwrap();
+        assert!(matches!(&roster, Roster { kind, roster } if kind == "shop index" && roster.len() == 3));
+        assert_eq!(roster.encode(), ("state roster".into(), text.into()));
+        assert_eq!(decode("state roster", ""), None);
     }
 
     #[test]

@@ -337,9 +337,10 @@ impl<N: Node> Builder<N> {
     /// [`data`](Builder::data) and without a `merge` hook, of which three or more are expected. It stops as
     /// with [`OnMinority::Stop`], with these exceptions:
     ///
-    /// - The majority is that of the nodes of its kind that have run together, up to the expected number, and
-    ///   without those that have left gracefully. With fewer than three of them, it keeps running.
-    /// - It keeps running if it may [start alone](Builder::start_alone).
+    /// - The majority is that of the nodes of its kind that have run together, which it remembers in its data
+    ///   directory. Nodes that a majority has seen leave gracefully or be replaced no longer count. With
+    ///   fewer than three nodes, it keeps running.
+    /// - If it may [start alone](Builder::start_alone), it gives the missing nodes up and keeps running.
     /// - It fails [`Process::can_serve`](crate::Process::can_serve) as soon as it is in a minority.
     pub fn on_minority(mut self, what: OnMinority) -> Self {
         self.options.on_minority = Some(what);

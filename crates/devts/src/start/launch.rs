@@ -74,6 +74,7 @@ pub(super) fn launch(
     if !options.must_join {
         allow_early_founding(&mut engine, &joining, runtime.now(), config.join_timeout);
     }
+    let roster = data.as_ref().map(|(journal, stored)| (journal.roster_file(), stored.roster.clone()));
     let (journal, stored) = data.unzip();
     let mut stored = stored.filter(|_| options.data.is_some());
     let log = stored.as_mut().map(|stored| recovery::resume(&mut engine, &origins, stored));
@@ -112,7 +113,7 @@ pub(super) fn launch(
     let port = start_accepting(&core, options.port, listener, options.id.is_some(), &mut engine);
     let secure = options.security.and_then(|protection| protection.secure(&core));
     let driver = Driver::new(core.clone(), engine, options.seeds, options.must_join, secure, port, dispatch);
-    spawn_driver(&core, driver);
+    spawn_driver(&core, driver.with_roster(roster));
     Ok(core)
 }
 

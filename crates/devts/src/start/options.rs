@@ -153,7 +153,7 @@ impl Options {
         // Once both sides of a partition have outrun the event history, only `merge` can reconcile their
         // states, and a state on disk outlasts every restart. Of two nodes, neither would be a majority.
         let may_diverge = self.data.is_some() && !hooks.merge;
-        let has_majority_to_lose = self.config.engine.expect >= 3 && !self.may_start_alone();
+        let has_majority_to_lose = self.config.engine.expect >= 3;
         match self.on_minority {
             Some(OnMinority::Stop) => MinorityRule::Stop,
             None if may_diverge && has_majority_to_lose => MinorityRule::StopIfLost,

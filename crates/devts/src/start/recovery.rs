@@ -4,6 +4,7 @@
 use crate::api::state_hooks::StateHooks;
 use crate::data::log::Log;
 use crate::data::record::Run;
+use crate::data::roster::RosterFile;
 use crate::data::{DataError, Identity, Journal, Owner, RecordFile, Recovered, copy_mark, when_unused};
 use crate::event_set::is_marker;
 use crate::members::kind::KindTag;
@@ -101,7 +102,10 @@ fn read(
     let disk = runtime.disk(path).map_err(DataError::io("the directory"))?;
     copy_mark::check(&*disk)?;
     Journal::open_with(disk.clone(), owner, new, |found| {
-        Ok((Recovered::read(found)?, RecordFile::read(&*disk)?))
+        let mut stored = Recovered::read(found)?;
+        let record = RecordFile::read(&*disk)?;
+        stored.roster = RosterFile::read(&*disk)?;
+        Ok((stored, record))
     })
 }
 

@@ -1,5 +1,9 @@
 //! Tests which nodes stop by default when they lose the majority of their kind. Runs in virtual time.
 
+mod majorities;
+mod operations;
+mod replicas;
+
 use crate::common::bookkeeping::{Ledger, SEEDS, Scanned};
 use crate::common::workers::worker;
 use devts::settings::OnMinority;

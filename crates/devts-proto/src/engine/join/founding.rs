@@ -300,9 +300,25 @@ pub(super) fn one_is_majority(env: &Env) -> bool {
     env.stage == Stage::Member && env.config.expect == 1
 }
 
-/// Returns whether one more node of `kind` would give this member a majority.
-pub(crate) fn completes_majority(env: &Env, kind: &str) -> bool {
-    kind == env.members.me().kind && is_majority(env, others_of_kind(env) + 1)
+/// The joiners that a member admits.
+#[derive(Debug)]
+pub(crate) enum Admits {
+    All,
+    /// Only a joiner that gives this member a majority of the expected nodes.
+    CompletingMajority,
+    Only(Vec<NodeId>),
+}
+
+impl Admits {
+    pub(crate) fn includes(&self, env: &Env, joiner: &Hello) -> bool {
+        match self {
+            Admits::All => true,
+            Admits::CompletingMajority => {
+                joiner.kind == env.members.me().kind && is_majority(env, others_of_kind(env) + 1)
+            }
+            Admits::Only(nodes) => nodes.contains(&joiner.life.node),
+        }
+    }
 }
 
 fn others_of_kind(env: &Env) -> usize {

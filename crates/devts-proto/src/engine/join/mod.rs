@@ -26,6 +26,7 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
 use duplicate_id::Duplicates;
+pub(super) use founding::Admits;
 use founding::{Founding, ROUND_INTERVAL, one_is_majority};
 use identity::AdmissionHook;
 
@@ -58,7 +59,7 @@ pub(super) struct Join {
     pub(super) duplicate_reported_at: Option<Instant>,
     /// When a refusal by other members was last reported.
     pub(super) refusal_reported_at: Option<Instant>,
-    pub(super) refuses_joiners: bool,
+    pub(super) admits: Admits,
     /// The user's admission rule.
     pub(super) rule: Option<AdmissionHook>,
     /// No peer has verified this node's advertised address yet.
@@ -91,7 +92,7 @@ impl Join {
             found_newer_process: false,
             duplicate_reported_at: None,
             refusal_reported_at: None,
-            refuses_joiners: false,
+            admits: Admits::All,
             rule: None,
             wants_dial_back: true,
             dials_back: true,

@@ -80,13 +80,13 @@ pub enum StopError {
     TurnsDropped,
     /// The runtime shut down before the node had left the cluster. Other members consider the node failed.
     HostGone,
-    /// The node [stops in a minority](crate::Builder::on_minority), and could not reach a majority of the
-    /// expected nodes for `Config::minority_timeout`. After a restart, it joins as soon as it reaches a
-    /// majority.
+    /// The node [stops in a minority](crate::Builder::on_minority), and could not reach a majority of its
+    /// kind for `Config::minority_timeout`. After a restart, it joins as soon as it reaches a majority.
     Minority {
-        /// The number of members of the node's kind in its view, including itself.
+        /// How many of the `expected` nodes were in the node's view, which includes the node itself.
         members: usize,
-        /// The cluster size set with [`Builder::expect`](crate::Builder::expect).
+        /// The number of nodes of which it needs a majority. With `OnMinority::Stop`, it is the number set
+        /// with [`Builder::expect`](crate::Builder::expect).
         expected: usize,
     },
     /// The node's latest changes could not be [persisted](crate::Builder::data), because the disk failed or
@@ -140,8 +140,10 @@ impl fmt::Display for StopError {
             ),
             StopError::Minority { members, expected } => write!(
                 f,
-                "the node stopped because it reached only {members} of {expected} expected nodes, itself included: \
-                 after a restart it joins as soon as it reaches a majority"
+                "the node stopped because it reached only {members} of {expected} nodes of its kind: after a \
+                 restart it joins as soon as it reaches a majority. If the others are lost for good, start \
+                 one instance once with `DEVTS_START_ALONE=true` or `start_alone(true)`, and without \
+                 `OnMinority::Stop`"
             ),
             StopError::InTurn => {
                 f.write_str("a turn cannot wait for its own node to stop: call `Context::stop` instead")
