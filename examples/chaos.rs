@@ -33,7 +33,7 @@ use devts::settings::Profile;
 use devts::{Context, Error, Node, NodeId, Result, ctrl_c};
 use devts_example_server::web::Server;
 use devts_examples::{argument, run, time};
-use devts_nodes::page::Page;
+use devts_nodes::page::{Page, generate_token};
 use futures_util::future::{Either, select};
 use network::Network;
 use progress::{Tone, print_progress};
@@ -74,7 +74,6 @@ async fn demo(runtime: Arc<dyn Runtime>, time: Duration, seed: u64) -> Result {
         log::set_max_level(log::LevelFilter::Warn); // the demo prints its own, shorter progress lines
     }
     let listener = Server::bind(runtime.clone(), "127.0.0.1:0").await?;
-    print_progress(Tone::Plain, format_args!("live page: http://localhost:{}/", listener.address().port()));
     let records = Records::new(seed)?;
     let result = run_and_check(runtime, listener, &records.directory, time, seed).await;
     result.map_err(|error| {
@@ -95,7 +94,10 @@ async fn run_and_check(
     let wired = Wired::new(runtime.clone(), network.port, VIEWER);
     let viewer = devts::join(storm.addresses(), Viewer).guest().profile(Profile::Local).runtime(wired);
     let viewer = viewer.node_id(NodeId::new(VIEWER.into()).expect("the viewer's id is not 0")).await?;
-    runtime.spawn(Box::pin(listener.serve(Page::new(&viewer).router(), std::future::pending())));
+    let token = generate_token();
+    let port = listener.address().port();
+    print_progress(Tone::Plain, format_args!("live page: http://localhost:{port}/?token={token}"));
+    runtime.spawn(Box::pin(listener.serve(Page::new(&viewer).token(token).router(), std::future::pending())));
     print_progress(Tone::Plain, format_args!("five processes run for {time:?}, random seed {seed}"));
 
     let start = Instant::now();

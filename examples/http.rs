@@ -2,23 +2,28 @@
 //! cluster read and write the same map. If each process has a data directory, the map survives a restart of
 //! the whole cluster. `/` serves a live view of the cluster, and `/metrics` serves Prometheus metrics.
 //!
+//! All routes need the token in `PAGE_TOKEN`. Without that variable, a process generates a token and prints
+//! its address with it.
+//!
 //! ```sh
-//! cargo run --example http 2233 8080
-//! cargo run --example http 2233 8081     # in a second terminal
-//! curl -X PUT --data tea http://127.0.0.1:8080/store/drink && curl http://127.0.0.1:8081/store
+//! export PAGE_TOKEN=$(openssl rand -hex 16)
+//! for port in 8080 8081; do cargo run --example http 2233 $port & done
+//! curl -X PUT --data tea "http://127.0.0.1:8080/store/drink?token=$PAGE_TOKEN"
+//! curl "http://127.0.0.1:8081/store?token=$PAGE_TOKEN"
 //! ```
 
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{Method, StatusCode, Uri, header};
-use axum::middleware::from_fn;
+use axum::middleware::{from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, put};
 use axum::{Router, extract::rejection::PathRejection};
+use devts::process::variable;
 use devts::{Member, Process, ctrl_c};
 use devts_example_server::web::Server;
-use devts_examples::{argument, kept, run, start_process};
-use devts_nodes::page::{Page, same_site, this_machine};
+use devts_examples::{argument, kept, run, say, start_process};
+use devts_nodes::page::{Page, generate_token, require_token, same_site};
 use devts_nodes::{Kv, KvError, KvHandle, WriteError};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use serde::Serialize;
@@ -41,14 +46,19 @@ fn main() -> ExitCode {
         let directory = std::env::args().nth(3);
         let join = |process: &Process| kept(process.join(Kv::default()), directory.as_ref());
         let (process, node) = start_process(port, runtime.clone(), join).await?;
-        log::info!("HTTP port {http_port}: open http://localhost:{http_port}/");
-        runtime.spawn(Box::pin(server.serve(router(node.into(), metrics), process.shutdown_signal())));
+        log::info!("HTTP port {http_port}");
+        let token = variable("PAGE_TOKEN")?.unwrap_or_else(|| {
+            let token = generate_token();
+            say(format_args!("live page: http://localhost:{http_port}/?token={token}"));
+            token
+        });
+        runtime.spawn(Box::pin(server.serve(router(node.into(), metrics, token), process.shutdown_signal())));
         process.run_until(stop).await
     })
 }
 
-fn router(kv: KvHandle, metrics: PrometheusHandle) -> Router {
-    let page = Page::new(kv.node()).store(kv.clone());
+fn router(kv: KvHandle, metrics: PrometheusHandle, token: String) -> Router {
+    let page = Page::new(kv.node()).store(kv.clone()).token(&token);
     let changes = Router::new()
         .route("/set/{name}/{value}", get(set))
         .route("/store/{name}", put(put_value).delete(delete_value))
@@ -60,7 +70,7 @@ fn router(kv: KvHandle, metrics: PrometheusHandle) -> Router {
         .merge(changes)
         .fallback(unknown)
         .method_not_allowed_fallback(not_allowed)
-        .layer(from_fn(this_machine))
+        .layer(from_fn_with_state(token, require_token))
         .with_state(kv)
         .merge(page.router())
 }

@@ -9,16 +9,20 @@
 //! * `routes.rs` and `page.html` let a browser bid, and follow a room across reconnects.
 //!
 //! `README.md` runs three instances behind nginx, with `nginx.conf`. `HTTP_ADDRESS` sets the address to
-//! serve on, and the `DEVTS_*` variables of [`Process::from_env`] form the cluster. A real service would take
-//! the bidder's name from a session. Here, a visitor can bid under any name.
+//! serve on, and the `DEVTS_*` variables of [`Process::from_env`] form the cluster. An instance prints the
+//! address of its live page, unless you set the token in `PAGE_TOKEN`.
+//!
+//! A real service would take the bidder's name from a session. Here, a visitor can bid under any name.
 
 mod house;
 mod relay;
 mod routes;
 
+use devts::process::variable;
 use devts::{Process, Result, Tokio};
 use devts_example_server::web::Server;
 use devts_nodes::Services;
+use devts_nodes::page::generate_token;
 use devts_nodes::store::{Store, StoreHandle};
 use devts_nodes::streams::Streams;
 use house::House;
@@ -45,7 +49,12 @@ fn main() -> Result {
         relay::start(&house, &streams);
 
         log::info!("serving on http://{address}");
-        let routes = routes::router(App { process: process.clone(), services, streams, house });
+        let page_token = variable("PAGE_TOKEN")?.unwrap_or_else(|| {
+            let token = generate_token();
+            eprintln!("live page: http://{address}/cluster?token={token}");
+            token
+        });
+        let routes = routes::router(App { process: process.clone(), services, streams, house }, &page_token);
         process.run_until(server.serve(routes, process.shutdown_signal())).await
     })
 }

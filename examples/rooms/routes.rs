@@ -20,7 +20,7 @@ const MAX_NAME: usize = 64;
 
 type HttpResult<T = ()> = Result<T, (StatusCode, String)>;
 
-pub(crate) fn router(app: App) -> Router {
+pub(crate) fn router(app: App, page_token: &str) -> Router {
     let page = Page::new(app.house.node()).queues(app.services.queues().clone()).streams(app.streams.clone());
     Router::new()
         .route("/", get(Html(include_str!("page.html"))))
@@ -29,7 +29,7 @@ pub(crate) fn router(app: App) -> Router {
         .route("/rooms/{room}/events", get(events))
         .layer(DefaultBodyLimit::max(1 << 10))
         .route("/ready", get(async |State(app): State<App>| app.process.can_serve().map_err(unavailable)))
-        .nest_service("/cluster", page.router())
+        .nest_service("/cluster", page.token(page_token).router())
         .with_state(app)
 }
 

@@ -40,6 +40,8 @@ FAILURES = (OSError, http.client.HTTPException)
 # Settings for a real cluster must not reach the processes of the benchmark.
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("DEVTS_")}
 ENVIRONMENT["RUST_LOG"] = "info,devts_sqlite=debug"  # the scenarios read the logs
+ENVIRONMENT["PAGE_TOKEN"] = os.urandom(16).hex()
+LIVE_DATA = f"/page/live?token={ENVIRONMENT['PAGE_TOKEN']}"
 HUNG_DISK_TOOLS = ["mkfs.ext4", "mount", "umount", "fsfreeze"]
 
 missed_bars = []
@@ -136,7 +138,7 @@ class Cluster:
 
     def leader(self):
         """Reads the leader from the data of the live page."""
-        events = dict(re.findall(r"event: (\w+)\ndata: (.*)", self.request(0, "/page/live")))
+        events = dict(re.findall(r"event: (\w+)\ndata: (.*)", self.request(0, LIVE_DATA)))
         addresses = {member["id"]: member["address"] for member in json.loads(events["members"])["members"]}
         for node in json.loads(events["store"])["nodes"]:
             if node["knows"] and node["knows"]["leads"]:
@@ -374,7 +376,7 @@ def churn(cluster, kills, previous):
     """With the programs of a `previous` release, each instance restarts with either release."""
 
     def check_voters(index):
-        if cluster.request(index, "/page/live").count('"votes":true,"voters":3') != 3:
+        if cluster.request(index, LIVE_DATA).count('"votes":true,"voters":3') != 3:
             raise OSError("not all instances vote")
 
     def restart_with(index, programs):

@@ -128,7 +128,7 @@ mod limits;
 #[cfg(feature = "page")]
 #[cfg_attr(docsrs, doc(cfg(feature = "page")))]
 pub mod page;
-#[cfg(any(feature = "page", feature = "tower"))]
+#[cfg(feature = "tower")]
 mod peer_address;
 pub mod presence;
 pub mod queue;

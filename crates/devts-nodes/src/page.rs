@@ -15,27 +15,25 @@
 //!
 //! # Access
 //!
-//! Set a [token](Page::token) in production. A page without one admits a client whose connection comes from
-//! a loopback address and shows no sign of a proxy. Every other client needs a random token, which the page
-//! logs when it refuses a visitor. If the program logs no warnings, that line goes to standard error.
+//! Every visitor needs the token of the page, also on the same machine: `/cluster?token=...`.
 //!
-//! To recognize local clients, the page needs the peer's address. Enable the feature `axum`, and serve
-//! `router.into_make_service_with_connect_info::<SocketAddr>()`. With another server, insert the peer's
-//! `SocketAddr` into the extensions of each request.
+//! Unless you [set a token](Page::token), each process generates one. The page logs its address with that
+//! token when it refuses a visitor, at most every ten minutes. If the program logs no warnings, the line goes
+//! to standard error. To print the address at the start instead, pass the result of [`generate_token`].
 //!
-//! A proxy on the same machine must add a header such as `X-Forwarded-For`, unless you set a token. A proxy
-//! that passes on requests unchanged cannot be distinguished from a local client.
+//! Instances behind a load balancer need the same token, so set it from a secret that they share.
 
 mod access;
 mod guard;
 mod live;
-mod locality;
 mod queues;
 mod request;
 mod streams;
 mod token;
 
-pub use guard::{same_site, this_machine};
+pub use access::require_token;
+pub use guard::same_site;
+pub use token::generate_token;
 
 use crate::compat::kv::redact::HIDDEN_PREFIX;
 use crate::{KvError, KvHandle};
@@ -87,8 +85,8 @@ impl Page {
         self
     }
 
-    /// Requires this token from every visitor: `https://host/cluster?token=...`. See [Access](self#access)
-    /// for a page without one.
+    /// Sets the token that every visitor needs, in place of a [generated one](self#access):
+    /// `https://host/cluster?token=...`.
     ///
     /// The page does not encrypt the connection, so serve it behind a proxy with TLS. An empty token rejects
     /// every request.
@@ -113,7 +111,7 @@ impl Page {
             .merge(changes)
             .merge(queues::routes())
             .merge(streams::routes())
-            .layer(from_fn_with_state(access, access::authorize))
+            .route_layer(from_fn_with_state(access, access::authorize))
             .with_state(self)
     }
 }

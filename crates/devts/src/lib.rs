@@ -182,7 +182,7 @@
 //! | `devts_nodes::store` | Stores, leases and schedules, also if you use `devts-store` directly |
 //! | `devts_nodes::queue`, `devts_nodes::streams` | Jobs, and streams |
 //! | `devts_nodes::backup` | Nodes that a backup omits, or contains only in part |
-//! | `devts_nodes::page` | Visitors that the live page has refused, and its generated token |
+//! | `devts_nodes::page` | The address of the live page with its generated token, after a refused visit |
 //!
 //! Some lines have the path of a module as their target, such as `devts_nodes::store::server::election`, so
 //! filter by prefix.

@@ -6,33 +6,32 @@ use axum::body::to_bytes;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_LENGTH;
-use axum::middleware::{Next, from_fn};
+use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use devts::{Cluster, Error, Result, Tokio};
 use devts_example_server::web::Server;
-use devts_nodes::page::{Page, same_site, this_machine};
+use devts_nodes::page::{Page, generate_token, require_token, same_site};
 
 const PANEL: &str = include_str!("panel.html");
 const MAX_PAGE_BYTES: usize = 1 << 20;
 
 pub(crate) async fn listen(port: u16) -> Result<Server> {
-    let listener = Server::bind(Tokio::current()?, format!("127.0.0.1:{port}")).await.map_err(|error| {
-        Error::msg(format!("cannot serve the page: {error}. Omit the port to get a free one"))
-    })?;
-    progress::print(format_args!("Live page: http://{}\n", listener.address()));
-    Ok(listener)
+    Server::bind(Tokio::current()?, format!("127.0.0.1:{port}"))
+        .await
+        .map_err(|error| Error::msg(format!("cannot serve the page: {error}. Omit the port to get a free one")))
 }
 
 pub(crate) async fn serve(listener: Server, cluster: &Cluster, progress: Progress) -> Result {
-    // The button needs no login, so other machines and other web sites must not reach it.
+    let token = generate_token();
+    progress::print(format_args!("Live page: http://{}/?token={token}\n", listener.address()));
     let routes = Router::new()
         .route("/report", get(report))
         .route("/kill", post(kill).layer(from_fn(same_site)))
+        .route_layer(from_fn_with_state(token.clone(), require_token))
         .with_state(progress)
-        .merge(Page::new(cluster).router().layer(from_fn(insert_panel)))
-        .layer(from_fn(this_machine));
+        .merge(Page::new(cluster).token(token).router().layer(from_fn(insert_panel)));
     listener.serve(routes, std::future::pending()).await;
     Ok(())
 }

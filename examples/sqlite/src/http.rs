@@ -56,8 +56,8 @@ impl Reader {
     }
 }
 
-pub(crate) fn routes(process: Process, database: Database, files: Arc<Files>) -> Router {
-    let page = Page::new(database.node());
+pub(crate) fn routes(process: Process, database: Database, files: Arc<Files>, page_token: &str) -> Router {
+    let page = Page::new(database.node()).token(page_token);
     let reader = Reader { database: database.clone(), files, has_caught_up: Arc::default() };
     reader.catch_up_in_background();
     Router::new()

@@ -16,6 +16,7 @@ pub(super) struct Instance {
     ports: Ports,
     index: u16,
     directory: PathBuf,
+    page_token: String,
     child: Option<Child>,
     /// Whether the child has opened its HTTP port, so that the page can load it in a frame.
     is_listening: bool,
@@ -24,8 +25,8 @@ pub(super) struct Instance {
 }
 
 impl Instance {
-    pub(super) fn new(ports: Ports, index: u16, directory: PathBuf) -> Instance {
-        Instance { ports, index, directory, child: None, is_listening: false, start_at: Some(Instant::now()) }
+    pub(super) fn new(ports: Ports, index: u16, directory: PathBuf, page_token: String) -> Instance {
+        Instance { ports, index, directory, page_token, child: None, is_listening: false, start_at: Some(Instant::now()) }
     }
 
     /// Sends SIGKILL, so the process cannot finish its jobs or leave the cluster. It stays down.
@@ -88,6 +89,8 @@ impl Instance {
     fn start(&mut self) -> io::Result<()> {
         let mut command = Command::new(env::current_exe()?);
         command.args([self.ports.first.to_string(), self.index.to_string()]).arg(&self.directory);
+        // Not an argument, which every local user could read.
+        command.env("PAGE_TOKEN", &self.page_token);
         self.child = Some(command.stdin(Stdio::piped()).spawn()?);
         self.is_listening = false;
         Ok(())

@@ -1,5 +1,5 @@
 //! The demonstration around the service: it supervises three local processes, and serves the page with the
-//! kill and restart buttons. The buttons need no login, so the page is only available on this machine.
+//! kill and restart buttons. That page and the live pages of the instances share one generated token.
 
 mod instance;
 mod ports;
@@ -8,14 +8,15 @@ use crate::service::{self, Settings};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::http::header::X_FRAME_OPTIONS;
-use axum::middleware::from_fn;
+use axum::middleware::{from_fn, from_fn_with_state};
 use axum::response::Html;
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use devts::process::variable;
 use devts::{Error, Process, Result, Tokio};
 use devts_example_server::web::Server;
 use devts_examples::say;
-use devts_nodes::page::{same_site, this_machine};
+use devts_nodes::page::{generate_token, require_token, same_site};
 use devts_nodes::rate_limit::TrustedProxies;
 use instance::Instance;
 use ports::{INSTANCES, Ports};
@@ -36,12 +37,13 @@ pub(crate) async fn run(ports: Ports) -> Result {
     let server = Server::bind(Tokio::current()?, ports.page()).await?;
     let directory = env::temp_dir().join(format!("devts-three-{}", std::process::id()));
     fs::create_dir(&directory)?;
-    let instances =
-        (0..INSTANCES).map(|index| Instance::new(ports, index, directory.join(index.to_string())));
+    let token = generate_token();
+    let instances = (0..INSTANCES)
+        .map(|index| Instance::new(ports, index, directory.join(index.to_string()), token.clone()));
     let instances = Arc::new(Mutex::new(instances.collect()));
 
-    let routes = router(instances.clone());
-    say(format_args!("open http://{}", ports.page()));
+    let routes = router(instances.clone(), token.clone());
+    say(format_args!("open http://{}/?token={token}", ports.page()));
     let result = tokio::select! {
         () = server.serve(routes, std::future::pending()) => Ok(()),
         failed = supervise(&instances) => failed,
@@ -73,7 +75,7 @@ pub(crate) async fn run_instance(ports: Ports, index: u16, directory: &str) -> R
         origins: Settings::local_origins(ports.http(index).port()),
         proxies: TrustedProxies::default(),
         frame_ancestors: Settings::local_origins(ports.page().port()),
-        page_token: None,
+        page_token: variable("PAGE_TOKEN")?,
     };
     tokio::select! {
         result = service::run(&process, settings) => return result,
@@ -100,12 +102,12 @@ async fn supervise(instances: &Instances) -> io::Result<()> {
     }
 }
 
-fn router(instances: Instances) -> Router {
+fn router(instances: Instances, token: String) -> Router {
     Router::new()
         .route("/instances/{index}/{action}", post(act).layer(from_fn(same_site)))
         .route("/instances", get(list))
         .route("/", get(([(X_FRAME_OPTIONS, "DENY")], Html(include_str!("page.html")))))
-        .layer(from_fn(this_machine))
+        .layer(from_fn_with_state(token, require_token))
         .with_state(instances)
 }
 

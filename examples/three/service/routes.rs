@@ -3,7 +3,7 @@
 use super::chat::{self, Line};
 use super::http::{HttpError, check_origin, content_security_policy};
 use super::jobs::{self, Mail};
-use super::{App, live};
+use super::{App, Settings, live};
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, State};
 use axum::http::StatusCode;
@@ -12,7 +12,7 @@ use axum::middleware::from_fn_with_state;
 use axum::response::{Html, IntoResponse};
 use axum::routing::{get, post};
 use devts::process::NotReady;
-use devts_nodes::page::Page;
+use devts_nodes::page::{Page, generate_token};
 use devts_nodes::rate_limit::{ClientAddress, Decision, RateLimitLayer};
 use futures_util::future::try_join_all;
 use std::time::Duration;
@@ -30,12 +30,10 @@ pub(super) fn router(app: App) -> devts::Result<Router> {
         .with_always_save(true);
     let policy = [(CONTENT_SECURITY_POLICY, content_security_policy(&app.settings)?)];
     // Not `.store(kv)`, which would show the data of all sessions.
-    let mut page = Page::new(app.services.hub().node())
+    let page = Page::new(app.services.hub().node())
         .queues(app.services.queues().clone())
-        .streams(app.streams.clone());
-    if let Some(token) = &app.settings.page_token {
-        page = page.token(token);
-    }
+        .streams(app.streams.clone())
+        .token(page_token(&app.settings));
     // A client chooses its name, and could otherwise fill the limiter for names with keys.
     let by_address = RateLimitLayer::new(app.services.rate_limiter("login by address", 30, MINUTE))
         .trusted_proxies(app.settings.proxies.clone());
@@ -58,6 +56,14 @@ pub(super) fn router(app: App) -> devts::Result<Router> {
         .route("/ready/store", get(async |State(app): State<App>| probe(app.process.ready())))
         .nest_service("/cluster", page.router())
         .with_state(app))
+}
+
+fn page_token(settings: &Settings) -> String {
+    settings.page_token.clone().unwrap_or_else(|| {
+        let token = generate_token();
+        eprintln!("live page: {}/cluster?token={token}", settings.origins[0]);
+        token
+    })
 }
 
 /// `/ready` is for the load balancer, and needs no quorum. `/ready/store` is for a script that deploys.

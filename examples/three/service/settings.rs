@@ -15,7 +15,7 @@ pub(crate) struct Settings {
     pub(crate) proxies: TrustedProxies,
     /// The origins that may show the service in a frame.
     pub(crate) frame_ancestors: Vec<String>,
-    /// The token of the live page. `None` admits all local requests, which is unsafe behind a proxy.
+    /// The token of the live page. With `None`, the instance generates one and prints the page's address.
     pub(crate) page_token: Option<String>,
 }
 
@@ -28,7 +28,7 @@ impl Settings {
     /// | `ORIGIN` | the address at which users open the service, such as `https://chat.example.com` | `localhost` and `127.0.0.1` |
     /// | `PROXIES` | the number of reverse proxies before the service (2 on Fly.io), or their addresses, such as `10.0.0.0/8` | 1 if `ORIGIN` is `https`, or 0 |
     /// | `INSTANCE` | the name of this instance | `$HOSTNAME`, or `1` |
-    /// | `PAGE_TOKEN` | the token for the live page at `/cluster?token=..` | the page refuses all requests |
+    /// | `PAGE_TOKEN` | the token for the live page at `/cluster?token=..`. Behind a load balancer, give all instances the same one | generated and printed |
     pub(crate) fn from_env() -> Result<Settings> {
         let address = variable("HTTP_ADDRESS")?.unwrap_or("127.0.0.1:8080".into());
         let invalid = |_| Error::msg(format!("HTTP_ADDRESS is {address:?}: write it like 0.0.0.0:8080"));
@@ -46,7 +46,7 @@ impl Settings {
             proxies: proxies.parse().map_err(|error| Error::msg(format!("PROXIES is invalid: {error}")))?,
             origins,
             frame_ancestors: Vec::new(),
-            page_token: Some(variable("PAGE_TOKEN")?.unwrap_or_default()),
+            page_token: variable("PAGE_TOKEN")?,
         })
     }
 

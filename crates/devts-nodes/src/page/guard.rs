@@ -1,17 +1,13 @@
-//! Middleware against cross-site request forgery (CSRF), DNS rebinding and visitors from other machines.
+//! Middleware against cross-site request forgery (CSRF).
 //!
 //! Any web site can make a visitor's browser send a request, but the browser identifies that site in headers
 //! which scripts cannot forge.
 
-use super::locality::{Locality, locality};
 use super::request::{header_text, host};
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use std::sync::Once;
-
-pub(super) const LOG_TARGET: &str = "devts_nodes::page";
 
 /// Middleware that protects state-changing routes against cross-site request forgery (CSRF). Clients other
 /// than browsers are not affected.
@@ -50,46 +46,6 @@ fn is_cross_site(request: &Request) -> bool {
         Some((_, origin)) => host(request) != Some(origin),
         None => true,
     })
-}
-
-/// Middleware that admits only clients on this machine, for servers without a login.
-///
-/// It refuses a request that comes from an address other than loopback, or that shows a sign of a proxy. It
-/// also requires the host to be `localhost` or a loopback address. That prevents DNS rebinding, which
-/// [`same_site`] cannot detect.
-///
-/// The server must [provide the peer's address](super#access). Without it, the middleware can only check
-/// headers, which any client can forge, and logs a warning. Such a server must listen on loopback only.
-///
-/// ```
-/// use axum::{Router, middleware::from_fn, routing::get};
-///
-/// let routes: Router = Router::new()
-///     .route("/orders", get(async || "tea"))
-///     .layer(from_fn(devts_nodes::page::this_machine));
-/// ```
-pub async fn this_machine(request: Request, next: Next) -> Response {
-    match locality(&request) {
-        Locality::Local => {}
-        Locality::UnknownPeer => warn_of_unknown_peers(),
-        Locality::Foreign(reason) => {
-            return refused(&format!("this page can only be opened on its own machine, but {reason}"));
-        }
-    }
-    next.run(request).await
-}
-
-#[expect(clippy::disallowed_macros, reason = "the middleware has no node, and logs only once")]
-fn warn_of_unknown_peers() {
-    static ONCE: Once = Once::new();
-    ONCE.call_once(|| {
-        log::warn!(
-            target: LOG_TARGET,
-            "`this_machine` cannot keep out other machines, because the server does not provide the peer's \
-             address. Listen on loopback only, or enable the feature `axum` of devts-nodes and serve \
-             `router.into_make_service_with_connect_info::<SocketAddr>()`"
-        );
-    });
 }
 
 pub(super) fn refused(why: &str) -> Response {

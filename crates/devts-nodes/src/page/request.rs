@@ -3,6 +3,7 @@
 use axum::extract::Request;
 use axum::http::uri::Authority;
 use axum::http::{Uri, header};
+use std::net::IpAddr;
 
 /// Returns the host that a request is addressed to. HTTP/2 carries it in the URI instead of the `Host`
 /// header.
@@ -11,6 +12,17 @@ pub(super) fn host(request: &Request) -> Option<&str> {
         Some(host) => host.to_str().ok(),
         None => request.uri().authority().map(Authority::as_str),
     }
+}
+
+/// Returns the host of a request, with its port, if that is `localhost` or a loopback address. A client can
+/// name any host, so this says nothing about where the client is.
+pub(super) fn loopback_host(request: &Request) -> Option<String> {
+    let authority: Authority = host(request)?.parse().ok()?;
+    let name = authority.host();
+    let is_loopback = name.eq_ignore_ascii_case("localhost")
+        || name.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let port = authority.port_u16().map(|port| format!(":{port}")).unwrap_or_default();
+    is_loopback.then(|| format!("{name}{port}"))
 }
 
 /// Returns the first value of a header, if it is ASCII.

@@ -1,39 +1,35 @@
-//! Who can open the live page, and who passes `this_machine`.
+//! Who can open the live page, and who passes `require_token`.
 
 use axum::Router;
 use axum::body::Body;
 use axum::extract::ConnectInfo;
 use axum::http::request::Builder;
-use axum::http::{Request, Response, Version};
-use axum::middleware::from_fn;
+use axum::http::{Request, Response};
+use axum::middleware::from_fn_with_state;
 use axum::routing::get;
 use devts_fixtures::logs;
-use devts_nodes::page::{Page, this_machine};
+use devts_nodes::page::{Page, generate_token, require_token};
 use devts_nodes::{Kv, KvHandle};
 use std::net::SocketAddr;
 use tower_service::Service;
-
-const BROWSER: &str = "Mozilla/5.0 (X11; Linux x86_64)";
 
 async fn page() -> Page {
     let node = devts::join((), Kv::default()).await.unwrap();
     Page::new(&node).store(KvHandle::from(node))
 }
 
-fn guarded_route() -> Router {
-    Router::new().route("/", get(async || "tea")).layer(from_fn(this_machine))
+fn guarded_route(token: &str) -> Router {
+    let route = get(async || ([("set-cookie", "drink=tea")], "tea"));
+    Router::new().route("/", route).layer(from_fn_with_state(token.to_owned(), require_token))
 }
 
-fn from_unknown_peer() -> Builder {
-    Request::builder().header("host", "localhost:8080")
+fn to_host(host: &str) -> Builder {
+    Request::builder().header("host", host)
 }
 
-fn from_peer(peer: &str) -> Builder {
-    from_unknown_peer().extension(ConnectInfo(peer.parse::<SocketAddr>().unwrap()))
-}
-
+/// A local client and the visitor of a local TCP proxy send the same request.
 fn from_loopback() -> Builder {
-    from_peer("127.0.0.1:50000")
+    to_host("localhost:8080").extension(ConnectInfo(SocketAddr::from(([127, 0, 0, 1], 50000))))
 }
 
 async fn send(router: &Router, request: Builder) -> Response<Body> {
@@ -47,78 +43,80 @@ async fn assert_status(router: &Router, requests: impl IntoIterator<Item = Build
 }
 
 #[tokio::test]
-async fn local_clients_need_no_token() {
-    for router in [page().await.router(), guarded_route()] {
-        let requests = [
-            from_loopback().header("user-agent", BROWSER).header("connection", "keep-alive"),
-            from_loopback().header("user-agent", BROWSER).version(Version::HTTP_2),
-            from_loopback().header("user-agent", "curl/8.5.0"),
-            from_loopback().header("user-agent", "Python-urllib/3.11").header("connection", "close"),
-            from_peer("[::1]:50000"),
-            from_peer("[::ffff:127.0.0.1]:50000"),
-            from_unknown_peer().extension(SocketAddr::from(([127, 0, 0, 1], 50000))),
-        ];
-        assert_status(&router, requests, 200).await;
-    }
-}
-
-#[tokio::test]
-async fn remote_peer_is_refused_whatever_host_it_names() {
-    for router in [page().await.router(), guarded_route()] {
-        let requests = [
-            from_peer("192.0.2.7:50000"),
-            from_peer("[2001:db8::7]:50000").header("x-forwarded-for", "127.0.0.1"),
-            from_peer("192.0.2.7:50000").method("DELETE").uri("/page/store/drink"),
-            Request::builder().extension(SocketAddr::from(([192, 0, 2, 7], 50000))),
-        ];
+async fn local_clients_need_the_token() {
+    let pages = [page().await, page().await.token("t"), page().await.token("")].map(Page::router);
+    for router in pages.into_iter().chain(["t", ""].map(guarded_route)) {
+        let requests = ["/", "/?token=", "/?token=u"].map(|address| from_loopback().uri(address));
         assert_status(&router, requests, 403).await;
-    }
-}
-
-#[tokio::test]
-async fn visitors_of_a_local_proxy_are_refused() {
-    for router in [page().await.router(), guarded_route()] {
-        let headers = ["forwarded", "via", "x-forwarded-for", "x-forwarded-proto", "x-real-ip"];
-        assert_status(&router, headers.map(|name| from_loopback().header(name, "x")), 403).await;
-        let without_forwarding_headers = [
-            from_loopback().version(Version::HTTP_10),
-            from_loopback().header("user-agent", BROWSER),
-            from_loopback().header("user-agent", BROWSER).header("connection", "close"),
-            from_loopback().header("user-agent", "curl/8.5.0").header("connection", "close"),
-            from_loopback().header("connection", "upgrade"),
-        ];
-        assert_status(&router, without_forwarding_headers, 403).await;
+        assert_status(&router, [from_loopback().header("cookie", "devts_page=")], 403).await;
     }
 }
 
 #[test]
-fn unknown_peer_opens_the_page_with_the_logged_token() {
+fn page_logs_its_address_with_the_generated_token() {
+    let hosts = [
+        ("localhost:8080", "http://localhost:8080"),
+        ("[::1]", "http://[::1]"),
+        ("x@127.0.0.1:1", "http://127.0.0.1:1"),
+        // The link must not lead to a server that the visitor has chosen.
+        ("elsewhere.example", ""),
+        ("localhost.example", ""),
+        ("localhost:1@elsewhere.example", ""),
+    ];
     devts::sim::block_on(0, async |runtime| {
         logs::capture();
         let node = devts::join((), Kv::default()).runtime(runtime.clone()).await.unwrap();
         let application = || Router::new().nest_service("/cluster", Page::new(&node).router());
-        let router = application();
-        assert_status(&router, (0..100).map(|_| from_unknown_peer().uri("/cluster")), 403).await;
-        runtime.sleep(std::time::Duration::from_secs(1)).await;
+        for (index, (host, origin)) in hosts.into_iter().enumerate() {
+            let router = application();
+            assert_status(&router, (0..100).map(|_| to_host(host).uri("/cluster/page/live")), 403).await;
+            runtime.sleep(std::time::Duration::from_secs(1)).await;
 
-        let [line] = &logs::lines("?token=")[..] else { panic!("the token must be logged once") };
-        let query = line.split('`').find(|part| part.starts_with("?token=")).unwrap();
-        let with_token = || [from_unknown_peer().uri(format!("/cluster{query}"))];
-        assert_status(&router, with_token(), 200).await;
-        assert_status(&application(), with_token(), 403).await;
+            let lines = logs::lines("?token=");
+            assert_eq!(lines.len(), 2 * index + 1, "each page logs its token once");
+            let address = lines[2 * index].split(' ').find(|word| word.contains("?token=")).unwrap();
+            assert!(address.starts_with(&format!("{origin}/cluster?token=")), "{address}");
+            assert_status(&router, [to_host(host).uri(address)], 200).await;
+            assert_status(&application(), [to_host(host).uri(address)], 403).await;
+            runtime.sleep(std::time::Duration::from_secs(1)).await;
+        }
     });
 }
 
 #[tokio::test]
-async fn this_machine_warns_if_the_peer_is_unknown() {
-    logs::capture();
-    assert_status(&guarded_route(), [from_unknown_peer()], 200).await;
-    assert!(logs::contain("`this_machine` cannot keep out other machines"));
+async fn merged_page_leaves_unknown_paths_to_the_application() {
+    let router = Router::new().merge(page().await.router());
+    assert_status(&router, [from_loopback().uri("/favicon.ico")], 404).await;
+}
+
+fn set_cookies(response: &Response<Body>) -> Vec<&str> {
+    response.headers().get_all("set-cookie").iter().map(|cookie| cookie.to_str().unwrap()).collect()
 }
 
 #[tokio::test]
-async fn configured_token_is_also_required_from_local_clients() {
-    assert_status(&page().await.token("t").router(), [from_loopback()], 403).await;
+async fn guarded_route_shares_the_cookie_of_a_page_and_keeps_its_own() {
+    let cookie = log_in(&page().await.token("t").router(), from_loopback()).await;
+    let router = guarded_route("t");
+    assert_status(&router, [from_loopback().header("cookie", cookie.split(';').next().unwrap())], 200).await;
+    assert_eq!(set_cookies(&send(&router, from_loopback().uri("/?token=t")).await), ["drink=tea", &cookie]);
+}
+
+#[tokio::test]
+async fn cookies_of_earlier_processes_do_not_pile_up() {
+    let mut jar: Vec<String> = Vec::new();
+    for _ in 0..100 {
+        let token = generate_token();
+        let request = from_loopback().uri(format!("/?token={token}")).header("cookie", jar.join("; "));
+        for cookie in &set_cookies(&send(&guarded_route(&token), request).await)[1..] {
+            let pair = cookie.split(';').next().unwrap();
+            if cookie.contains("Max-Age=0") {
+                assert!(jar.remove(0).starts_with(pair), "the oldest cookie expires first");
+            } else {
+                jar.push(pair.into());
+            }
+        }
+    }
+    assert_eq!(jar.len(), 16);
 }
 
 async fn log_in(router: &Router, request: Builder) -> String {
@@ -138,12 +136,12 @@ async fn non_ascii_cookie_does_not_hide_the_token() {
 #[tokio::test]
 async fn cookie_is_secure_behind_https() {
     let router = page().await.token("t").router();
-    let public = || Request::builder().header("host", "shop.example");
+    let public = || to_host("shop.example");
     let cases = [
         (public().header("x-forwarded-proto", "HTTPS, http"), true),
         (public().header("forwarded", "for=192.0.2.7;proto=\"https\""), true),
         (public().header("sec-fetch-site", "none"), true),
-        (from_loopback().version(Version::HTTP_10).header("sec-fetch-site", "none"), true),
+        (from_loopback().header("sec-fetch-site", "cross-site").header("referer", "https://chat.example/"), false),
         (public(), false),
         (public().header("x-forwarded-proto", "http").header("sec-fetch-site", "none"), false),
         (from_loopback().header("sec-fetch-site", "none"), false),
@@ -151,4 +149,14 @@ async fn cookie_is_secure_behind_https() {
     for (index, (request, is_secure)) in cases.into_iter().enumerate() {
         assert_eq!(log_in(&router, request).await.contains("; Secure"), is_secure, "case {index}");
     }
+}
+
+/// By default, nginx passes on neither the scheme nor the host.
+#[tokio::test]
+async fn cookie_becomes_secure_if_a_proxy_hides_https() {
+    let router = page().await.token("t").router();
+    let cookie = log_in(&router, from_loopback()).await;
+    let poll = from_loopback().uri("/page/live").header("cookie", cookie.split(';').next().unwrap());
+    let poll = poll.header("sec-fetch-site", "same-origin").header("referer", "https://shop.example/cluster");
+    assert_eq!(set_cookies(&send(&router, poll).await), [cookie.replace("; HttpOnly", "; Secure; HttpOnly")]);
 }

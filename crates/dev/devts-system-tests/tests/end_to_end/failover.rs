@@ -1,7 +1,9 @@
 //! Runs the `failover` demonstration as real processes.
 
+use crate::browser::Browser;
+use crate::page_token::Link;
 use devts_harness::http::{Request, Response};
-use devts_harness::{Child, Directory, binary};
+use devts_harness::{Child, Directory, TIMEOUT, binary};
 use std::fs;
 use std::process::{Command, ExitStatus};
 
@@ -43,11 +45,10 @@ impl Demo {
     }
 }
 
-/// Returns the response to a request that a browser sends on behalf of `site`.
-fn request(address: &str, method_and_path: &str, site: &str) -> Response {
-    let (_, port) = address.rsplit_once(':').unwrap();
-    let request = Request::new(method_and_path).header("host", address).header("sec-fetch-site", site);
-    request.send(port.parse().unwrap()).unwrap()
+/// Returns the response to a request with the token, which a browser sends on behalf of `site`.
+fn request(link: &Link, method_and_path: &str, site: &str) -> Response {
+    let request = Request::new(format!("{method_and_path}?token={}", link.token));
+    request.header("sec-fetch-site", site).send(link.port).unwrap()
 }
 
 #[test]
@@ -55,21 +56,35 @@ fn request(address: &str, method_and_path: &str, site: &str) -> Response {
 fn two_demonstrations_lose_no_write_and_leave_no_process() {
     let mut once = Demo::start("failover-once", &["--once"]);
     let mut interactive = Demo::start("failover-interactive", &[]);
-    let url = interactive.wait_for_line("http://");
-    let (_, address) = url.split_once("http://").unwrap();
+    let link = Link::find(&interactive.wait_for_line("http://"));
 
     assert!(once.wait_for_verdict() > 0);
     assert!(once.wait_for_exit().success());
     assert_eq!(fs::read_dir(once.temporary.path()).unwrap().count(), 0, "the data directory is removed");
 
     let first_count = interactive.wait_for_verdict();
-    assert!(request(address, "GET /", "none").body.contains("Kill the leader"));
-    assert!(request(address, "GET /page/live", "same-origin").body.contains("event: store"));
-    assert_eq!(request(address, "POST /kill", "cross-site").status, 403);
-    assert_eq!(request(address, "POST /kill", "same-origin").status, 202);
+    link.assert_needs_its_token(&["GET /report", "POST /kill"]);
+    assert!(request(&link, "GET /", "none").body.contains("Kill the leader"));
+    assert!(request(&link, "GET /page/live", "same-origin").body.contains("event: store"));
+    assert_eq!(request(&link, "POST /kill", "cross-site").status, 403);
+    assert_eq!(request(&link, "POST /kill", "same-origin").status, 202);
     assert!(interactive.wait_for_verdict() > first_count);
-    assert!(request(address, "GET /report", "same-origin").body.contains(r#""lost":0,"duplicated":0"#));
+    assert!(request(&link, "GET /report", "same-origin").body.contains(r#""lost":0,"duplicated":0"#));
 
     interactive.driver.kill();
     interactive.wait_for_exit();
+}
+
+#[test]
+#[ignore = "needs a browser"]
+fn printed_link_opens_the_panel_which_says_when_it_is_out_of_date() {
+    let Some(browser) = Browser::start() else { return };
+    let demo = Demo::start("failover-page", &[]);
+    browser.open(&Link::find(&demo.wait_for_line("http://")).url);
+    browser.wait(TIMEOUT, "document.querySelector('#narrative').textContent.includes('OK: ')");
+    let panel = "document.querySelector('#failover').innerText";
+    demo.driver.signal("STOP").unwrap();
+    browser.wait(TIMEOUT, &format!("{panel}.includes('Out of date') && document.querySelector('#kill').disabled"));
+    demo.driver.signal("CONT").unwrap();
+    browser.wait(TIMEOUT, &format!("!{panel}.includes('Out of date')"));
 }

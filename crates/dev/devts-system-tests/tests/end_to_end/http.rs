@@ -1,10 +1,11 @@
 //! Tests the `http` example with both runtimes in one cluster: all processes serve the same map, and error
 //! responses explain the problem.
 
-use crate::process::{Process, Runtime, free_port};
+use crate::process::{PAGE_TOKEN, Process, Runtime, free_port, program};
 use devts_harness::http::Request;
 use devts_harness::{Directory, wait_until};
 use std::net::{Ipv4Addr, TcpStream};
+use std::process::Command;
 
 /// A running HTTP example and its HTTP port.
 pub(crate) struct Site {
@@ -22,11 +23,17 @@ impl Site {
     }
 
     fn start_with(port: u16, runtime: Runtime, cluster: &str, rest: &[&str], directory: &Directory) -> Site {
-        let http_port = port.to_string();
-        let arguments = [&[cluster, &http_port], rest].concat();
-        let process = Process::start(runtime, "http", &arguments, directory.path());
+        let mut command = Command::new(program("http"));
+        command.args([cluster, &port.to_string()]).args(rest);
+        command.env("PAGE_TOKEN", PAGE_TOKEN).current_dir(directory.path());
+        let process = Process::run(runtime, command, &format!("http on port {port}"));
         process.wait_log(&port.to_string());
         Site { process, port }
+    }
+
+    /// Returns the address of the live page, with its token.
+    pub(crate) fn url(&self) -> String {
+        format!("http://127.0.0.1:{}/?token={PAGE_TOKEN}", self.port)
     }
 
     /// Sends one request on its own connection, and returns the status and the body.
@@ -34,7 +41,7 @@ impl Site {
         self.request_with(method, path, &[], body)
     }
 
-    /// Sends a request with additional headers. `host` defaults to `localhost`.
+    /// Sends a request with the token and additional headers. `host` defaults to `localhost`.
     pub(crate) fn request_with(
         &self,
         method: &str,
@@ -42,8 +49,8 @@ impl Site {
         headers: &[(&str, &str)],
         body: &[u8],
     ) -> (u16, String) {
-        let request = Request::new(format!("{method} {path}")).headers(headers).body(body);
-        let response = request.send(self.port).unwrap();
+        let request = Request::new(format!("{method} {path}?token={PAGE_TOKEN}"));
+        let response = request.headers(headers).body(body).send(self.port).unwrap();
         (response.status, response.body)
     }
 

@@ -31,6 +31,7 @@ mod machines;
 mod member;
 mod membership;
 mod page;
+mod page_token;
 #[cfg(target_os = "linux")]
 mod partition;
 #[cfg(target_os = "linux")]

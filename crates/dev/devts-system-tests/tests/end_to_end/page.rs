@@ -2,7 +2,7 @@
 
 use crate::browser::Browser;
 use crate::http::Site;
-use crate::process::{Runtime, free_port};
+use crate::process::{PAGE_TOKEN, Runtime, free_port};
 use devts::{Node, NodeHandle, NodeId};
 use devts_harness::{Directory, TIMEOUT, wait_for};
 use devts_nodes::Kv;
@@ -21,13 +21,13 @@ fn the_live_page_follows_the_cluster() {
     let two = Site::start(Runtime::Smol, &one.process.port(), &directory);
     let mut three = Site::start(Runtime::Smol, &one.process.port(), &directory);
     let Some(browser) = Browser::start() else { return };
-    browser.open(&format!("http://127.0.0.1:{}/", one.port));
+    browser.open(&one.url());
     browser.wait(TIMEOUT, "document.querySelectorAll('.node').length === 3");
 
     // A key that is set through one page appears on another, with its HTML escaped.
     browser.run("const form = document.forms[0]; form.key.value = 'drink'; form.value.value = '<b>tea</b>'; form.requestSubmit()");
     two.wait_store(r#"{"drink":"<b>tea</b>"}"#);
-    browser.open(&format!("http://127.0.0.1:{}/", two.port));
+    browser.open(&two.url());
     browser.wait(TIMEOUT, "document.querySelector('tr[data-key=drink] input')?.value === '<b>tea</b>'");
     let delete = "document.querySelector('tr[data-key=drink] button').click()";
     browser.run(delete);
@@ -61,7 +61,7 @@ fn the_live_page_follows_the_cluster() {
     browser.wait(TIMEOUT, is_closed);
 
     // A page that is opened later shows the failed node too.
-    browser.open(&format!("http://127.0.0.1:{}/", one.port));
+    browser.open(&one.url());
     browser.wait(TIMEOUT, "document.querySelector('.node.failed')");
     assert_eq!(browser.console(), json!([]));
 }
@@ -80,7 +80,7 @@ fn live_page_change_list_ignores_guests() {
     let mut one = Site::start(Runtime::Tokio, &port.to_string(), &directory);
     let _two = Site::start(Runtime::Smol, &port.to_string(), &directory);
     let Some(browser) = Browser::start() else { return };
-    browser.open(&format!("http://127.0.0.1:{}/", one.port));
+    browser.open(&one.url());
     let status = |text: &str| {
         browser.wait(TIMEOUT, &format!("document.querySelector('#status').textContent.startsWith('{text}')"))
     };
@@ -114,7 +114,7 @@ fn live_page_shows_store_leader_and_lease_holders() {
     let port = free_port();
     let site = Site::start(Runtime::Tokio, &port.to_string(), &directory);
     let Some(browser) = Browser::start() else { return };
-    browser.open(&format!("http://127.0.0.1:{}/", site.port));
+    browser.open(&site.url());
     browser.wait(TIMEOUT, "document.querySelector('.node')");
     let is_hidden = "document.querySelector('#raft').hidden";
     browser.wait(TIMEOUT, is_hidden);
@@ -162,7 +162,7 @@ fn live_page_marks_a_restarted_process_as_replaced() {
     let mut one = Site::start(Runtime::Tokio, &port.to_string(), &directory);
     let two = Site::start(Runtime::Smol, &port.to_string(), &directory);
     let Some(browser) = Browser::start() else { return };
-    browser.open(&format!("http://127.0.0.1:{}/", two.port));
+    browser.open(&two.url());
     browser.wait(TIMEOUT, "document.querySelectorAll('.node').length === 2");
     one.process.kill();
     browser.wait(TIMEOUT, "document.querySelector('.node.failed')");
@@ -175,15 +175,14 @@ fn live_page_marks_a_restarted_process_as_replaced() {
 
     // A node that joins later did not observe the replacement, so its page does not show it.
     let three = Site::start(Runtime::Tokio, &two.process.port(), &directory);
-    browser.open(&format!("http://127.0.0.1:{}/", three.port));
+    browser.open(&three.url());
     browser.wait(TIMEOUT, "document.querySelectorAll('.link').length === 2");
     assert_eq!(browser.run("return document.querySelectorAll('.node').length"), 3);
 }
 
 /// Starts a round-robin load balancer for `ports`, without sticky sessions, and returns its port.
 ///
-/// Requests pass unchanged, so that the page needs no token. Each response tells the browser to close its
-/// connection.
+/// Each response tells the browser to close its connection.
 fn balance(ports: [u16; 2]) -> u16 {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -214,7 +213,7 @@ fn the_live_page_behind_a_balancer_reports_no_restarts() {
     let one = Site::start(Runtime::Tokio, "1", &directory);
     let two = Site::start(Runtime::Smol, &one.process.port(), &directory);
     let Some(browser) = Browser::start() else { return };
-    browser.open(&format!("http://127.0.0.1:{}/", balance([one.port, two.port])));
+    browser.open(&format!("http://127.0.0.1:{}/?token={PAGE_TOKEN}", balance([one.port, two.port])));
     browser.wait(TIMEOUT, "members.size === 2");
     browser.run("window.seen = new Set()");
     browser.wait(TIMEOUT, "seen.add(me).size === 2");
@@ -229,7 +228,7 @@ fn live_page_only_edits_values_that_a_text_field_can_represent() {
     let directory = Directory::new("page-values");
     let site = Site::start(Runtime::Tokio, "1", &directory);
     let Some(browser) = Browser::start() else { return };
-    browser.open(&format!("http://127.0.0.1:{}/", site.port));
+    browser.open(&site.url());
     let long = "x".repeat(401);
     let values: [(&str, &[u8], bool); 5] = [
         ("line", "a …".as_bytes(), true),
@@ -265,7 +264,7 @@ fn live_page_shows_concurrent_changes_during_an_edit() {
     let directory = Directory::new("page-edits");
     let site = Site::start(Runtime::Tokio, "1", &directory);
     let Some(browser) = Browser::start() else { return };
-    browser.open(&format!("http://127.0.0.1:{}/", site.port));
+    browser.open(&site.url());
     site.put("drink", b"tea");
     let field = "document.querySelector('tr[data-key=drink] input')";
     let note = "document.querySelector('tr[data-key=drink] .stale')?.textContent";
@@ -305,7 +304,7 @@ fn a_row_of_the_live_page_can_be_deleted_during_an_edit() {
     let directory = Directory::new("page-deletes");
     let site = Site::start(Runtime::Tokio, "1", &directory);
     let Some(browser) = Browser::start() else { return };
-    browser.open(&format!("http://127.0.0.1:{}/", site.port));
+    browser.open(&site.url());
     site.put("drink", b"tea");
     browser.wait(TIMEOUT, "document.querySelector('tr[data-key=drink] input')");
     browser.run(
@@ -324,7 +323,7 @@ fn a_failed_write_on_the_live_page_shows_the_error() {
     let directory = Directory::new("page-writes");
     let mut site = Site::start(Runtime::Tokio, "1", &directory);
     let Some(browser) = Browser::start() else { return };
-    browser.open(&format!("http://127.0.0.1:{}/", site.port));
+    browser.open(&site.url());
     browser.wait(TIMEOUT, "!document.forms[0].hidden");
     let set = |key: &str| {
         browser.run(&format!(
@@ -373,7 +372,7 @@ fn the_live_page_shows_the_first_500_keys() {
     let directory = Directory::new("page-many");
     let site = Site::start(Runtime::Tokio, "1", &directory);
     let Some(browser) = Browser::start() else { return };
-    browser.open(&format!("http://127.0.0.1:{}/", site.port));
+    browser.open(&site.url());
     site.put("z", b"");
     browser.wait(TIMEOUT, "document.querySelector('tr[data-key=z]')");
     let note = "document.querySelector('#store .key').checkVisibility()";
@@ -382,7 +381,7 @@ fn the_live_page_shows_the_first_500_keys() {
     let rows = "document.querySelectorAll('tr[data-key]')";
     let is_full = format!("{rows}.length === 500 && {rows}[499].dataset.key === '499' && {note}");
     browser.wait(TIMEOUT, &is_full);
-    browser.open(&format!("http://127.0.0.1:{}/", site.port));
+    browser.open(&site.url());
     browser.wait(TIMEOUT, &is_full);
 }
 
@@ -394,7 +393,7 @@ fn live_page_reconnects_after_a_proxy_error() {
     let directory = Directory::new("page-returns");
     let mut site = Site::start(Runtime::Tokio, "1", &directory);
     let Some(browser) = Browser::start() else { return };
-    browser.open(&format!("http://127.0.0.1:{}/", site.port));
+    browser.open(&site.url());
     browser.wait(TIMEOUT, "document.querySelector('.node')");
     site.process.kill();
     let proxy = TcpListener::bind((Ipv4Addr::LOCALHOST, site.port)).unwrap();
@@ -431,9 +430,9 @@ impl Instance {
     /// Serves the live page, and returns its URL.
     fn serve_page(&self) -> String {
         let listener = self.runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
-        let url = format!("http://{}/", listener.local_addr().unwrap());
+        let url = format!("http://{}/?token={PAGE_TOKEN}", listener.local_addr().unwrap());
         let routes =
-            Page::new(&self.node).router().into_make_service_with_connect_info::<std::net::SocketAddr>();
+            Page::new(&self.node).token(PAGE_TOKEN).router();
         self.runtime.spawn(axum::serve(listener, routes).into_future());
         url
     }

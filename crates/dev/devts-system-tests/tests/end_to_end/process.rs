@@ -12,6 +12,9 @@ pub(crate) const SIMULATION_TIMEOUT: Duration = Duration::from_secs(3600);
 #[cfg(target_os = "linux")]
 pub(crate) const NOT_CREATED: &str = "the cluster has not been created, or its data is missing";
 
+/// The token of the live page, for the examples that read `PAGE_TOKEN`.
+pub(crate) const PAGE_TOKEN: &str = "token-of-the-tests";
+
 /// The runtime of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Runtime {

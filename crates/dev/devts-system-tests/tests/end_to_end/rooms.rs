@@ -6,7 +6,7 @@
 mod machine;
 
 use crate::browser::Browser;
-use crate::process::{Process, Runtime, free_port, program};
+use crate::process::{PAGE_TOKEN, Process, Runtime, free_port, program};
 use devts_harness::http::{Connection, Request};
 use devts_harness::{Directory, TIMEOUT, run, wait_for, wait_until};
 use serde_json::json;
@@ -46,7 +46,7 @@ impl House {
     fn spawn(&self, instance: usize) -> Process {
         let address = |port: u16| format!("127.0.0.1:{port}");
         let mut command = Command::new(program("rooms"));
-        command.env("HTTP_ADDRESS", address(self.http_ports[instance]));
+        command.env("HTTP_ADDRESS", address(self.http_ports[instance])).env("PAGE_TOKEN", PAGE_TOKEN);
         command.env("DEVTS_BIND", address(self.cluster_ports[instance])).env("DEVTS_EXPECT", "3");
         command.env("DEVTS_SEEDS", self.cluster_ports.map(address).join(","));
         command.env("DEVTS_DATA", self.directory.path().join(instance.to_string()));
@@ -188,7 +188,7 @@ fn room_closes_on_its_timer_and_the_live_page_shows_all_stores_on_a_phone() {
     browser.wait(TIMEOUT, "document.querySelector('#clock').textContent == 'Not sold'");
     assert!(!put_or_get(second, "PUT /rooms/short/bids/1", r#"{"bidder": "Ada", "amount": 1}"#));
 
-    browser.open(&format!("http://127.0.0.1:{first}/cluster"));
+    browser.open(&format!("http://127.0.0.1:{first}/cluster?token={PAGE_TOKEN}"));
     browser.wait(TIMEOUT, "document.querySelector('#streams').textContent.includes('room/open')");
     let has_leader = "(store) => /is healthy: .* 1 of its 3 voters/.test(store.textContent)";
     browser.wait(

@@ -11,7 +11,7 @@ use std::process::Command;
 // ---- the page ----
 
 /// Reserves four consecutive HTTP ports and the cluster ports, which are 1000 higher. Returns the first.
-fn demo_ports() -> u16 {
+pub(crate) fn demo_ports() -> u16 {
     let mut candidates = std::iter::repeat_with(|| free_ports(4).unwrap());
     candidates.find(|first| (0..4).all(|offset| reserve_port(first + 1000 + offset))).unwrap()
 }

@@ -110,16 +110,12 @@ fn requests_from_other_web_sites_are_rejected() {
     let directory = Directory::new("page-guard");
     let site = Site::start(Runtime::Tokio, "1", &directory);
     let own_origin = format!("http://localhost:{}", site.port);
-    let table: [(_, _, &[(&str, &str)], _); 10] = [
+    let table: [(_, _, &[(&str, &str)], _); 6] = [
         ("GET", "/set/drink/tea", &[("sec-fetch-site", "cross-site")], 403),
         ("GET", "/set/drink/tea", &[("sec-fetch-site", "same-site")], 403),
         ("PUT", "/store/drink", &[("origin", "http://elsewhere.example")], 403),
         ("PUT", "/page/store/drink", &[("origin", "null")], 403),
         ("DELETE", "/page/store/drink", &[("origin", &own_origin)], 403), // does not match the `host` header
-        ("GET", "/page/live", &[("host", "elsewhere.example")], 403),
-        ("GET", "/", &[("host", "elsewhere.example")], 403),
-        ("GET", "/store", &[("host", "elsewhere.example")], 403),
-        ("GET", "/set/drink/tea", &[("host", "elsewhere.example"), ("sec-fetch-site", "same-origin")], 403),
         ("GET", "/", &[("sec-fetch-site", "cross-site")], 200), // a link to the page
     ];
     for (method, path, headers, status) in table {

@@ -34,9 +34,9 @@ fn one_command_starts_three_equal_sqlite_replicas_with_a_live_page() {
         assert_eq!(client.query("SELECT * FROM t"), clients[0].query("SELECT * FROM t"));
     }
 
-    assert!(clients[0].get("/").unwrap().contains("raft-store/sqlite"));
+    assert!(clients[0].get_page("/").unwrap().contains("raft-store/sqlite"));
     cluster.wait_for("the store on the live page", || {
-        clients[0].get("/page/live").unwrap().contains("event: store")
+        clients[0].get_page("/page/live").unwrap().contains("event: store")
     });
 
     drop(launcher);

@@ -1,5 +1,6 @@
 //! Three instances on loopback, and their HTTP API.
 
+use crate::process::PAGE_TOKEN;
 use devts_harness::http::{Request, Response};
 use devts_harness::{Child, Directory, binary, free_ports, wait_within};
 use serde_json::{Value, json};
@@ -15,7 +16,9 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns a command that runs the example.
 pub(crate) fn command() -> Command {
-    Command::new(binary("devts-sqlite").unwrap())
+    let mut command = Command::new(binary("devts-sqlite").unwrap());
+    command.env("PAGE_TOKEN", PAGE_TOKEN);
+    command
 }
 
 pub(crate) struct Cluster {
@@ -129,6 +132,11 @@ pub(crate) struct Client(pub(crate) u16);
 impl Client {
     pub(crate) fn get(self, path: &str) -> io::Result<String> {
         self.send("GET", path, JSON, "")
+    }
+
+    /// Requests a route of the live page.
+    pub(crate) fn get_page(self, path: &str) -> io::Result<String> {
+        self.get(&format!("{path}?token={PAGE_TOKEN}"))
     }
 
     /// Returns the results of the statements.

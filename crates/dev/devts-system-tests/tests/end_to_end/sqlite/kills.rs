@@ -103,7 +103,7 @@ impl Kills {
         // No other disk may be lost until a new one has taken over the vote.
         let client = cluster.clients[victim];
         let all_vote = |page: String| page.matches(r#""votes":true,"voters":3"#).count() == 3;
-        cluster.wait_for("three voters", || client.get("/page/live").is_ok_and(all_vote));
+        cluster.wait_for("three voters", || client.get_page("/page/live").is_ok_and(all_vote));
     }
 }
 
