@@ -13,6 +13,9 @@
 //! # drop(application); process.stop().await }) }
 //! ```
 //!
+//! A section whose figures are older than five seconds, or whose last update has failed, says that it is out
+//! of date.
+//!
 //! # Access
 //!
 //! Every visitor needs the token of the page, also on the same machine: `/cluster?token=...`.
@@ -24,6 +27,7 @@
 //! Instances behind a load balancer need the same token, so set it from a secret that they share.
 
 mod access;
+mod entries;
 mod guard;
 mod live;
 mod queues;
@@ -47,17 +51,29 @@ use axum::middleware::{from_fn, from_fn_with_state};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, put};
 use devts::{Cluster, NodeId};
+use entries::Rows;
 use live::Changes;
 use std::fmt::Write;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use token::Token;
 
 const HTML: &str = include_str!("page/page.html");
 const STYLE: &str = include_str!("page/page.css");
-const SCRIPT: &str = include_str!("page/page.js");
+const SCRIPT: &str = concat!(
+    include_str!("page/script/common.js"),
+    include_str!("page/script/members.js"),
+    include_str!("page/script/picture.js"),
+    include_str!("page/script/rates.js"),
+    include_str!("page/script/stores.js"),
+    include_str!("page/script/map.js"),
+    include_str!("page/script/start.js"),
+);
 /// The Content Security Policy: the page loads no external resources, and cannot be embedded in a frame.
 const POLICY: &str = "default-src 'none'; connect-src 'self'; img-src data:; script-src 'unsafe-inline'; \
                       style-src 'unsafe-inline'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
+/// How long a response waits for a busy node.
+const BUSY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A builder for the live page. Finish it with [`Page::router`].
 #[derive(Clone, Debug)]
@@ -126,8 +142,10 @@ async fn index(State(page): State<Page>) -> Result<Response, HttpError> {
         let address = member.address;
         let _ = write!(members, "<tr><th scope=row>{id}<td>{kind}<td>{address}");
     }
-    if let Some(store) = &page.store {
-        for (key, value, _) in live::rows(store, &mut None).await?.unwrap_or_default() {
+    if let Some(store) = &page.store
+        && let Rows::Changed(rows) = entries::rows(store, &mut None).await?
+    {
+        for (key, value, _) in rows {
             let key = escape(&key);
             let value = escape(&value);
             let _ = write!(entries, "<tr><th scope=row>{key}<td>{value}");

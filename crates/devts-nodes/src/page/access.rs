@@ -59,8 +59,11 @@ impl Access {
         if let Some(token) = configured {
             return Access { token, generated: None };
         }
-        let generated =
-            GeneratedToken { text: generate_token(), cluster: cluster.clone(), next_log_at: Mutex::default() };
+        let generated = GeneratedToken {
+            text: generate_token(),
+            cluster: cluster.clone(),
+            next_log_at: Mutex::default(),
+        };
         Access { token: Token::new(&generated.text), generated: Some(generated) }
     }
 }

@@ -1,13 +1,13 @@
 //! The data of the page, as server-sent events: membership, links, counters, the nodes and leases of a
 //! `Store`, and the entries of a `Kv`.
 //!
-//! Each response ends immediately, and the browser reconnects every second. With this polling, a proxy cannot
-//! hold updates back in its buffer, an open page does not block a graceful shutdown, and any number of tabs
-//! can share the few connections that a browser opens per server.
+//! Each response ends immediately, and the browser sends a request every second. With this polling, a proxy
+//! cannot hold updates back in its buffer, an open page does not block a graceful shutdown, and any number of
+//! tabs can share the few connections that a browser opens per server.
 
-use super::{HttpError, Page, unavailable};
-use crate::{Kv, KvHandle, Stamp, redact_key};
-use axum::body::Bytes;
+use super::entries::{Rows, rows};
+use super::{BUSY_TIMEOUT, HttpError, Page, unavailable};
+use crate::Stamp;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::IntoResponse;
@@ -21,23 +21,12 @@ use devts_store::internal::sync::lock;
 use devts_store::internal::{StoreOverview, status_rank, status_within};
 use devts_store::{LeaseInfo, RunOutcome, Runs, Status};
 use futures_util::FutureExt;
-use futures_util::future::{Either, select};
 use futures_util::stream;
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::pin::pin;
-use std::time::Duration;
 
-/// The maximum number of entries to show, and of characters to show per value. `page.html` and `page.css`
-/// repeat the number of entries.
-const ENTRIES: usize = 500;
-const VALUE: usize = 400;
-/// The delay after which the browser reconnects.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a response waits for a busy node.
-const BUSY_TIMEOUT: Duration = Duration::from_millis(500);
 /// How many seconds a replaced process stays on the page. It is not shown if it was replaced before this node
 /// joined.
 const REPLACED: f64 = 600.0;
@@ -57,10 +46,14 @@ pub(super) async fn live(
         StoreJson::now(&page.cluster, store_state).await.map(|store_state| event("store", &store_state)),
     );
     if let Some(store) = &page.store {
-        events.extend(rows(store, entries).await?.map(|rows| event("entries", &rows)));
+        match rows(store, entries).await? {
+            Rows::Changed(rows) => events.push(event("entries", &rows)),
+            Rows::Unchanged => {}
+            Rows::Busy => events.push(event("busy", &())),
+        }
     }
     let id = seen.map(|part| part.map_or(String::new(), |part| format!("{part:x}"))).join("-");
-    events.push(Event::default().id(id).retry(POLL_INTERVAL));
+    events.push(Event::default().id(id));
     Ok(Sse::new(stream::iter(events.into_iter().map(Ok::<_, Infallible>))))
 }
 
@@ -397,63 +390,5 @@ impl LeaseJson {
             next_run,
             runs,
         }
-    }
-}
-
-// ---- the map of a `Kv` ----
-
-/// A key, its possibly truncated value, and whether the value can be edited losslessly in a single-line
-/// field.
-pub(super) type Row = (String, String, bool);
-
-/// Returns the entries to show, or `None` if they have not changed since `seen` or the node is too busy to
-/// respond.
-pub(super) async fn rows(store: &KvHandle, seen: &mut Option<u64>) -> Result<Option<Vec<Row>>, HttpError> {
-    let node = store.node();
-    let known = *seen;
-    let read = node.with(move |kv, _| {
-        let digest = Some(kv.store().digest());
-        (digest != known).then(|| (digest, first(kv)))
-    });
-    let Either::Left((read, _)) = select(pin!(read), pin!(node.sleep(BUSY_TIMEOUT))).await else {
-        return Ok(None);
-    };
-    let Some((digest, entries)) = read.map_err(unavailable)? else { return Ok(None) };
-    *seen = digest;
-    Ok(Some(entries.into_iter().map(row).collect()))
-}
-
-/// Copies only the entries that are shown, because this blocks the node.
-fn first(kv: &Kv) -> Vec<(String, Bytes)> {
-    kv.store()
-        .scan("")
-        .take(ENTRIES)
-        .map(|(key, value)| (redact_key(key).into_owned(), value.clone()))
-        .collect()
-}
-
-fn row((key, value): (String, Bytes)) -> Row {
-    let start = &value[..value.len().min(4 * (VALUE + 1))]; // a UTF-8 character has at most four bytes
-    let text = String::from_utf8_lossy(start);
-    if let Some((end, _)) = text.char_indices().nth(VALUE) {
-        return (key, format!("{}…", &text[..end]), false);
-    }
-    let is_editable = text.as_bytes() == value && !text.contains(['\n', '\r']);
-    (key, text.into_owned(), is_editable)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rows_hide_session_ids() -> devts::Result {
-        devts::block_on(async {
-            let kv = KvHandle::from(devts::join((), Kv::default()).await?);
-            kv.put("session/q2UpaXhwXGtbm0Tb1Ad-_w", "{}").await?;
-            let rows = rows(&kv, &mut None).await.ok().flatten().unwrap();
-            assert!(rows[0].0.starts_with("session/(hidden "), "{rows:?}");
-            Ok(kv.node().stop().await?)
-        })
     }
 }

@@ -141,7 +141,10 @@ async fn cookie_is_secure_behind_https() {
         (public().header("x-forwarded-proto", "HTTPS, http"), true),
         (public().header("forwarded", "for=192.0.2.7;proto=\"https\""), true),
         (public().header("sec-fetch-site", "none"), true),
-        (from_loopback().header("sec-fetch-site", "cross-site").header("referer", "https://chat.example/"), false),
+        (
+            from_loopback().header("sec-fetch-site", "cross-site").header("referer", "https://chat.example/"),
+            false,
+        ),
         (public(), false),
         (public().header("x-forwarded-proto", "http").header("sec-fetch-site", "none"), false),
         (from_loopback().header("sec-fetch-site", "none"), false),
