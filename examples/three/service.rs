@@ -14,6 +14,7 @@ mod jobs;
 mod live;
 mod routes;
 mod settings;
+mod startup;
 mod status;
 
 pub(crate) use settings::Settings;
@@ -30,7 +31,6 @@ use tokio::sync::watch;
 #[derive(Clone)]
 struct App {
     settings: Arc<Settings>,
-    process: Process,
     services: Services,
     streams: Streams,
     status: watch::Receiver<Status>,
@@ -41,11 +41,17 @@ pub(crate) async fn run(process: &Process, settings: Settings) -> Result {
     // Bind before joining, so that a port conflict does not disturb the cluster.
     let server = Server::bind(Tokio::current()?, settings.address).await?;
 
+    // Serve at once, so that visitors and probes learn that the instance is waiting for its peers.
+    let (sender, started) = watch::channel(None);
+    let routes = startup::router(process, &settings, started)?;
+    let server = tokio::spawn(server.serve(routes, process.shutdown_signal()));
+
     let services = Services::start(process).await?;
     let streams = chat::start(process).await?;
     jobs::start(&services, &settings.instance)?;
 
     let status = status::watch(&services);
-    let app = App { settings: Arc::new(settings), process: process.clone(), services, streams, status };
-    process.run_until(server.serve(routes::router(app)?, process.shutdown_signal())).await
+    let app = App { settings: Arc::new(settings), services, streams, status };
+    sender.send_replace(Some(routes::router(app)));
+    process.run_until(server).await
 }

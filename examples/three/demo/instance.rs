@@ -26,7 +26,15 @@ pub(super) struct Instance {
 
 impl Instance {
     pub(super) fn new(ports: Ports, index: u16, directory: PathBuf, page_token: String) -> Instance {
-        Instance { ports, index, directory, page_token, child: None, is_listening: false, start_at: Some(Instant::now()) }
+        Instance {
+            ports,
+            index,
+            directory,
+            page_token,
+            child: None,
+            is_listening: false,
+            start_at: Some(Instant::now()),
+        }
     }
 
     /// Sends SIGKILL, so the process cannot finish its jobs or leave the cluster. It stays down.

@@ -4,7 +4,7 @@
 //!
 //! - **Check the `Origin` header of the handshake.** Browsers do not apply the same-origin policy to
 //!   WebSockets, and a `SameSite` cookie is also sent from other ports and sibling subdomains.
-//! - **Reload the session** with `session.load()`, periodically or before each action, to notice a logout.
+//! - **Look the session up in its store,** periodically or before each action, to notice a logout.
 //! - **Keep reading from the socket,** also after a Ping, and disconnect clients that do not respond.
 //! - **Reconnect in the browser.** Any instance can serve the new connection.
 
@@ -20,7 +20,7 @@ use devts_nodes::streams::{Cursor, Entry, LastEventId, StreamItem};
 use serde::Serialize;
 use std::time::Duration;
 use tokio::time::{Instant, interval, interval_at, timeout};
-use tower_sessions::Session;
+use tower_sessions::{Session, SessionStore};
 
 /// Browsers answer a Ping by themselves. Pings also keep a proxy from closing an idle connection.
 const PING_INTERVAL: Duration = Duration::from_secs(15);
@@ -84,7 +84,8 @@ async fn push_updates(
     let mut lines = app.streams.subscribe(chat::STREAM, cursor);
     let mut sent_mails = jobs::sent_mails(&app.services);
     send(&mut socket, Update::Hello { instance, user: user.clone() }.encode()?).await?;
-    app.status.mark_changed();
+    // The page takes a status for a sign of life, so it gets only those that are collected from now on.
+    app.status.mark_unchanged();
 
     let mut last_heard = Instant::now();
     let mut pings = interval_at(last_heard + PING_INTERVAL, PING_INTERVAL);
@@ -114,7 +115,7 @@ async fn push_updates(
                 true => Message::Ping(Default::default()),
                 false => return Err(Error::msg("the client does not respond")),
             },
-            _ = session_checks.tick(), if user.is_some() => match has_ended(&session).await? {
+            _ = session_checks.tick(), if user.is_some() => match has_ended(&app, &session).await? {
                 true => return Ok(()),
                 false => continue,
             },
@@ -123,10 +124,11 @@ async fn push_updates(
     }
 }
 
-/// A socket outlives its request, so it has to reload the session to notice a logout. That read is local.
-async fn has_ended(session: &Session) -> Result<bool> {
-    session.load().await?;
-    Ok(session.get::<String>("user").await?.is_none())
+/// A socket outlives its request, so it has to look its session up to notice a logout. That read is local.
+/// Reading through `session` would log each logout as suspicious.
+async fn has_ended(app: &App, session: &Session) -> Result<bool> {
+    let Some(id) = session.id() else { return Ok(true) };
+    Ok(app.services.sessions().load(&id).await?.is_none_or(|record| !record.data.contains_key("user")))
 }
 
 async fn send(socket: &mut WebSocket, message: Message) -> Result {

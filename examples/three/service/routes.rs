@@ -1,17 +1,15 @@
 //! The HTTP routes. Every action is a `POST` that checks the session, so a logout takes effect at once.
 
 use super::chat::{self, Line};
-use super::http::{HttpError, check_origin, content_security_policy};
+use super::http::{HttpError, check_origin};
 use super::jobs::{self, Mail};
 use super::{App, Settings, live};
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, State};
-use axum::http::StatusCode;
-use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
+use axum::http::header::CACHE_CONTROL;
 use axum::middleware::from_fn_with_state;
-use axum::response::{Html, IntoResponse};
+use axum::response::IntoResponse;
 use axum::routing::{get, post};
-use devts::process::NotReady;
 use devts_nodes::page::{Page, generate_token};
 use devts_nodes::rate_limit::{ClientAddress, Decision, RateLimitLayer};
 use futures_util::future::try_join_all;
@@ -22,14 +20,12 @@ use tower_sessions::{Expiry, Session, SessionManagerLayer};
 const MINUTE: Duration = Duration::from_secs(60);
 const MAX_MAILS: usize = 60;
 
-pub(super) fn router(app: App) -> devts::Result<Router> {
+pub(super) fn router(app: App) -> Router {
     let sessions = SessionManagerLayer::new(app.services.sessions())
         .with_name("session")
         .with_secure(app.settings.is_https())
         .with_expiry(Expiry::OnInactivity(time::Duration::minutes(30)))
         .with_always_save(true);
-    let policy = [(CONTENT_SECURITY_POLICY, content_security_policy(&app.settings)?)];
-    // Not `.store(kv)`, which would show the data of all sessions.
     let page = Page::new(app.services.hub().node())
         .queues(app.services.queues().clone())
         .streams(app.streams.clone())
@@ -39,7 +35,7 @@ pub(super) fn router(app: App) -> devts::Result<Router> {
         .trusted_proxies(app.settings.proxies.clone());
 
     // A layer applies only to the routes above it.
-    Ok(Router::new()
+    Router::new()
         .route("/me", get(me))
         .route("/login", post(log_in).route_layer(by_address))
         .route("/logout", post(log_out))
@@ -49,13 +45,8 @@ pub(super) fn router(app: App) -> devts::Result<Router> {
         .layer(sessions)
         .layer(DefaultBodyLimit::max(4 << 10))
         .layer(from_fn_with_state(app.settings.clone(), check_origin))
-        .route("/", get((policy, Html(include_str!("assets/app.html")))))
-        .route("/app.css", get(([(CONTENT_TYPE, "text/css")], include_str!("assets/app.css"))))
-        .route("/app.js", get(([(CONTENT_TYPE, "text/javascript")], include_str!("assets/app.js"))))
-        .route("/ready", get(async |State(app): State<App>| probe(app.process.can_serve())))
-        .route("/ready/store", get(async |State(app): State<App>| probe(app.process.ready())))
         .nest_service("/cluster", page.router())
-        .with_state(app))
+        .with_state(app)
 }
 
 fn page_token(settings: &Settings) -> String {
@@ -64,11 +55,6 @@ fn page_token(settings: &Settings) -> String {
         eprintln!("live page: {}/cluster?token={token}", settings.origins[0]);
         token
     })
-}
-
-/// `/ready` is for the load balancer, and needs no quorum. `/ready/store` is for a script that deploys.
-fn probe(result: Result<(), NotReady>) -> Result<&'static str, (StatusCode, String)> {
-    result.map(|()| "ready").map_err(|reason| (StatusCode::SERVICE_UNAVAILABLE, reason.to_string()))
 }
 
 /// Returns the user's name, or nothing if the user is logged out.

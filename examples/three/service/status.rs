@@ -6,10 +6,12 @@ use devts_nodes::Services;
 use devts_nodes::presence::Presence;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 const INTERVAL: Duration = Duration::from_millis(200);
+/// An unchanged status is repeated, so that the page can tell a quiet instance from a frozen one.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// Without a quorum, a read of the queue fails only after 10 s. The rest of the status must not wait so long.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -40,9 +42,13 @@ pub(super) fn watch(services: &Services) -> watch::Receiver<Status> {
     let hub = services.hub().node();
     let services = services.clone();
     hub.spawn(async move {
+        let mut sent_at = Instant::now();
         loop {
             match collect(&services).await {
-                Ok(status) if status != *sender.borrow() => _ = sender.send_replace(status),
+                Ok(status) if status != *sender.borrow() || sent_at.elapsed() >= REPEAT_INTERVAL => {
+                    sender.send_replace(status);
+                    sent_at = Instant::now();
+                }
                 Ok(_) => {}
                 Err(_) if services.hub().node().is_stopping() => return,
                 Err(error) => log::warn!("cannot collect the status: {error}"),

@@ -7,9 +7,14 @@ const REPORT_SECONDS = 2;
 const HISTORY = 100;
 const FIRST_BACKOFF = 500; // in ms
 const MAX_BACKOFF = 4000;
+const MAX_STATUS_AGE = 5000; // the instance sends its status about once a second
+const SOCKET_TIMEOUT = 30_000; // a connection can die without an error, for example when a phone changes networks
+const REQUEST_TIMEOUT = 15_000; // longer than the instance waits for a quorum
 
 const $ = (selector) => document.querySelector(selector);
-let socket, user, mails, errorTimer;
+let socket, user, mails;
+let statusAt; // when the last status arrived
+let heardAt; // when the socket was opened, or last received something
 let chatCursor = ""; // from where the next socket resumes the chat
 let backoff = FIRST_BACKOFF;
 let senders = []; // the instance that sent each recent mail
@@ -20,6 +25,7 @@ function element(tag, className, ...children) {
   return created;
 }
 
+const isOffline = () => document.body.classList.contains("offline");
 const color = (instance) => `color-${[...instance].reduce((sum, letter) => sum + letter.codePointAt(0), 2) % 3}`;
 const badge = (instance) =>
   Object.assign(element("span", `badge ${color(instance)}`, instance), { title: `on instance ${instance}` });
@@ -29,8 +35,10 @@ const cells = (count, className) =>
 // ---- updates from the server ----
 
 function connect() {
+  heardAt = Date.now();
   socket = new WebSocket(new URL(`live?cursor=${chatCursor}`, location).href.replace(/^http/, "ws"));
   socket.onmessage = ({ data }) => {
+    heardAt = Date.now();
     const { hello, line, cursor, lagged, status, sent } = JSON.parse(data);
     chatCursor = line?.cursor ?? cursor ?? lagged ?? chatCursor;
     if (hello) showHello(hello);
@@ -40,14 +48,14 @@ function connect() {
     if (sent) senders = [...senders, sent].slice(-MAIL_CELLS);
   };
   socket.onclose = () => {
-    document.body.classList.add("offline");
+    if (!isOffline()) showOffline();
     // Backoff and jitter keep all browsers from returning at once to an instance that has just started.
     setTimeout(connect, backoff * (0.2 + 0.8 * Math.random()));
     backoff = Math.min(2 * backoff, MAX_BACKOFF);
   };
 }
 
-// The server learns the user from the handshake, so a login needs a new socket.
+// Replaces the socket. A login needs that, because the server learns the user from the handshake.
 function reconnect() {
   if (socket.readyState === WebSocket.CLOSED) return; // `onclose` connects again
   socket.onclose = null;
@@ -58,7 +66,8 @@ function reconnect() {
 function showHello(hello) {
   user = hello.user;
   backoff = FIRST_BACKOFF;
-  document.body.className = `${color(hello.instance)} ${window === top ? "" : "embedded"}`;
+  document.body.classList.remove("color-0", "color-1", "color-2");
+  document.body.classList.add(color(hello.instance));
   $("#title").textContent = `Instance ${hello.instance}`;
   $("#login").hidden = !!user;
   $("#account").hidden = !user;
@@ -77,12 +86,38 @@ function addToChat(...content) {
   lines.scrollTop = lines.scrollHeight;
 }
 
+function showOffline(reason = "The instance does not respond.") {
+  const age = statusAt ? `Out of date since ${new Date(statusAt).toLocaleTimeString()}.` : "Not connected.";
+  const text = `${age} ${reason}`;
+  if ($("#notice").textContent !== text) $("#notice").textContent = text;
+  document.body.classList.add("offline");
+}
+
+// A frozen instance keeps its socket open, so only the age of the status shows that it is out of date.
+function checkAge() {
+  if (!isOffline() && Date.now() - statusAt > MAX_STATUS_AGE) showOffline();
+  if (Date.now() - heardAt > SOCKET_TIMEOUT) reconnect();
+}
+
+// A WebSocket does not tell why it has failed. An instance that waits for its peers says so in its probe.
+async function explainOutages() {
+  for (;;) {
+    await new Promise((resolve) => setTimeout(resolve, 1000));
+    if (!isOffline()) continue;
+    const response = await request("ready", {}, MAX_STATUS_AGE);
+    if (isOffline()) showOffline(response?.ok ? "Connecting." : response?.text || undefined);
+  }
+}
+
 function showStatus(status) {
+  statusAt = Date.now();
+  document.body.classList.remove("offline");
   const chip = ([name, tabs]) => element("li", "", element("span", "", name), ...tabs.sort().map(badge));
   $("#online").replaceChildren(...Object.entries(status.online).map(chip));
   mails = status.mails ?? mails;
   if (mails) showMails();
   if (!status.mails) $("#queue").textContent = "Unavailable: the queue needs a majority of the instances";
+  $("#mails").classList.toggle("old", !status.mails);
   $("#queue").classList.toggle("bad", !status.mails);
   showReports(status.reports);
 }
@@ -109,39 +144,70 @@ function showReports(reports) {
 
 // ---- actions ----
 
-// Returns whether the request succeeded, and shows the reason if it did not.
-async function post(path, body) {
-  const response = await fetch(path, { method: "POST", body }).catch(() => null);
-  clearTimeout(errorTimer);
-  $("#error").hidden = !!response?.ok;
-  if (response?.ok) return true;
-  $("#error").textContent = response ? (await response.text()) || "The request failed." : "The instance did not respond.";
-  errorTimer = setTimeout(() => ($("#error").hidden = true), 4000);
-  return false;
+// Returns `null` if no response arrives in time. The HTML of a proxy's error page is left out of `text`.
+async function request(path, options, timeout = REQUEST_TIMEOUT) {
+  try {
+    const response = await fetch(path, { ...options, signal: AbortSignal.timeout(timeout) });
+    const isPlain = response.headers.get("content-type")?.startsWith("text/plain");
+    return { ok: response.ok, status: response.status, text: isPlain ? await response.text() : "" };
+  } catch {
+    return null;
+  }
+}
+
+// Lists a request in the section of `control` while it is pending. If it fails, its item shows the reason
+// until the next request, and is returned.
+async function post(control, pending, path, body) {
+  const list = control.closest("section").querySelector(".requests");
+  list.querySelectorAll(".bad:not(:has(button))").forEach((old) => old.remove());
+  const item = list.appendChild(element("li", "pending", ...pending));
+  list.scrollTop = list.scrollHeight;
+  const response = await request(path, { method: "POST", body });
+  if (response?.ok) return void item.remove();
+  const reason = response?.status === 413 ? "That is too long." : response?.text || "The instance did not respond.";
+  const isRefused = response?.status < 500;
+  item.className = "bad";
+  item.replaceChildren(isRefused ? reason : `${reason} The request may still take effect.`);
+  return item;
 }
 
 $("#login").onsubmit = async (event) => {
   event.preventDefault();
-  if (await post("login", $("#name").value)) reconnect();
+  if (!(await post(event.target, ["Logging in …"], "login", $("#name").value))) reconnect();
 };
-$("#logout").onclick = async () => {
-  if (await post("logout")) reconnect();
+$("#logout").onclick = async ({ target }) => {
+  if (!(await post(target, ["Logging out …"], "logout"))) reconnect();
 };
 $("#say").onsubmit = async (event) => {
   event.preventDefault();
-  const text = $("#text").value;
-  $("#text").value = "";
-  if (!(await post("say", text))) $("#text").value ||= text;
+  const field = $("#text");
+  const text = field.value;
+  field.value = "";
+  const failure = await post(field, ["Sending", element("q", "", text)], "say", text);
+  if (!failure) return;
+  if (!field.value) return void (field.value = text);
+  // The user has started the next message, so this one stays in the list until they take it back.
+  const edit = element("button", "", "Edit");
+  edit.onclick = () => {
+    field.value = `${field.value} ${text}`.trim();
+    failure.remove();
+    field.focus();
+  };
+  failure.append(element("q", "", text), edit);
 };
-document.querySelectorAll("[data-mails]").forEach((button) => (button.onclick = () => post("mails", button.dataset.mails)));
+for (const button of document.querySelectorAll("[data-mails]")) {
+  button.onclick = () => post(button, [`Queueing ${button.dataset.mails} mails …`], "mails", button.dataset.mails);
+}
 
 // Notices a login in another tab. The demonstration needs that for its frames, and your service probably does not.
 setInterval(async () => {
-  if (user || document.hidden || socket.readyState !== WebSocket.OPEN) return;
-  const response = await fetch("me").catch(() => null);
-  if (response?.ok && (await response.text()) && !user) reconnect();
+  if (user || document.hidden || isOffline() || socket.readyState !== WebSocket.OPEN) return;
+  const response = await request("me");
+  if (response?.ok && response.text && !user) reconnect();
 }, 500);
 
 document.body.classList.toggle("embedded", window !== top);
 if (window !== top) parent.postMessage("loaded", "*");
 connect();
+setInterval(checkAge, 500);
+explainOutages();
