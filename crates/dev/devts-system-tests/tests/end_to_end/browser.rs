@@ -2,7 +2,7 @@
 
 use crate::process::free_port;
 use devts_harness::http::Request;
-use devts_harness::{Child, wait_until, wait_within};
+use devts_harness::{Child, TIMEOUT, wait_until, wait_within};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::net::{Ipv4Addr, TcpStream};
@@ -68,9 +68,48 @@ impl Browser {
         }
     }
 
-    /// Makes the page as narrow as the screen of a phone.
+    /// Waits until the element shows `text`.
+    pub(crate) fn wait_for_text(&self, selector: &str, text: &str) {
+        let element = format!("document.querySelector({})", json!(selector));
+        self.wait(
+            TIMEOUT,
+            &format!("{element}?.checkVisibility() && {element}.innerText.includes({})", json!(text)),
+        );
+    }
+
+    /// Waits until the whole element is inside the viewport.
+    pub(crate) fn wait_until_in_view(&self, selector: &str) {
+        let bounds = format!("document.querySelector({})?.getBoundingClientRect()", json!(selector));
+        self.wait(
+            TIMEOUT,
+            &format!("{bounds}?.height && {bounds}.top > -1 && {bounds}.bottom < innerHeight + 1"),
+        );
+    }
+
+    /// Replaces the text of a field as a paste does. Unlike an assignment, that is subject to `maxlength`.
+    pub(crate) fn paste(&self, selector: &str, text: &str) {
+        self.run(&format!(
+            "const field = document.querySelector({}); field.focus(); field.select();
+             document.execCommand('insertText', false, {})",
+            json!(selector),
+            json!(text)
+        ));
+    }
+
+    /// Presses a key in the focused field.
+    pub(crate) fn press(&self, key: &str) {
+        let event = format!("new KeyboardEvent('keydown', {{ key: '{key}', bubbles: true }})");
+        self.run(&format!("document.activeElement.dispatchEvent({event})"));
+    }
+
+    /// Returns the text of a field.
+    pub(crate) fn value(&self, selector: &str) -> Value {
+        self.run(&format!("return document.querySelector({}).value", json!(selector)))
+    }
+
+    /// Makes the page as small as the area that the browser of a phone leaves for it.
     pub(crate) fn emulate_phone(&self, width: u32) {
-        let params = json!({"width": width, "height": 844, "deviceScaleFactor": 1, "mobile": true});
+        let params = json!({"width": width, "height": 660, "deviceScaleFactor": 1, "mobile": true});
         let command = json!({"cmd": "Emulation.setDeviceMetricsOverride", "params": params});
         self.request("POST", &format!("{}/goog/cdp/execute", self.session), &command);
     }

@@ -84,7 +84,10 @@ fn printed_link_opens_the_panel_which_says_when_it_is_out_of_date() {
     browser.wait(TIMEOUT, "document.querySelector('#narrative').textContent.includes('OK: ')");
     let panel = "document.querySelector('#failover').innerText";
     demo.driver.signal("STOP").unwrap();
-    browser.wait(TIMEOUT, &format!("{panel}.includes('Out of date') && document.querySelector('#kill').disabled"));
+    browser.wait(
+        TIMEOUT,
+        &format!("{panel}.includes('Out of date') && document.querySelector('#kill').disabled"),
+    );
     demo.driver.signal("CONT").unwrap();
     browser.wait(TIMEOUT, &format!("!{panel}.includes('Out of date')"));
 }

@@ -31,6 +31,9 @@ mod machines;
 mod member;
 mod membership;
 mod page;
+mod page_freshness;
+mod page_map;
+mod page_queues;
 mod page_token;
 #[cfg(target_os = "linux")]
 mod partition;
@@ -54,6 +57,7 @@ mod stats;
 #[cfg(target_os = "linux")]
 mod systemd;
 mod three;
+mod three_page;
 mod tutorial;
 mod unlogged;
 mod upgrade;

@@ -222,171 +222,7 @@ fn the_live_page_behind_a_balancer_reports_no_restarts() {
     assert_eq!(browser.console(), json!([]));
 }
 
-#[test]
-#[ignore = "needs a browser"]
-fn live_page_only_edits_values_that_a_text_field_can_represent() {
-    let directory = Directory::new("page-values");
-    let site = Site::start(Runtime::Tokio, "1", &directory);
-    let Some(browser) = Browser::start() else { return };
-    browser.open(&site.url());
-    let long = "x".repeat(401);
-    let values: [(&str, &[u8], bool); 5] = [
-        ("line", "a …".as_bytes(), true),
-        ("lines", b"a\nb", false),
-        ("return", b"a\rb", false),
-        ("bytes", b"a\xff", false),
-        ("long", long.as_bytes(), false),
-    ];
-    let field = |key: &str| format!("document.querySelector('tr[data-key={key}] input')");
-    for _ in 0..2 {
-        for (key, value, is_editable) in values {
-            site.put(key, value);
-            browser.wait(TIMEOUT, &format!("document.querySelector('tr[data-key={key}]')"));
-            browser.wait(TIMEOUT, &format!("!!{} === {is_editable}", field(key)));
-        }
-        values.iter().for_each(|(key, ..)| site.put(key, b"now a line"));
-        browser.wait(TIMEOUT, &format!("{}?.value === 'now a line'", field("long")));
-    }
-
-    assert_eq!(browser.console(), json!([]));
-}
-
-/// Presses a key in the focused field.
-fn press(browser: &Browser, key: &str) {
-    browser.run(&format!(
-        "document.activeElement.dispatchEvent(new KeyboardEvent('keydown', {{ key: '{key}', bubbles: true }}))"
-    ));
-}
-
-#[test]
-#[ignore = "needs a browser"]
-fn live_page_shows_concurrent_changes_during_an_edit() {
-    let directory = Directory::new("page-edits");
-    let site = Site::start(Runtime::Tokio, "1", &directory);
-    let Some(browser) = Browser::start() else { return };
-    browser.open(&site.url());
-    site.put("drink", b"tea");
-    let field = "document.querySelector('tr[data-key=drink] input')";
-    let note = "document.querySelector('tr[data-key=drink] .stale')?.textContent";
-    browser.wait(TIMEOUT, field);
-    browser.run(&format!("{field}.focus()"));
-    site.put("drink", b"milk");
-    browser.wait(TIMEOUT, &format!("{field}.value === 'milk' && document.activeElement === {field}"));
-
-    let edit = format!("{field}.focus(); {field}.value = 'juice'");
-    browser.run(&edit);
-    site.put("drink", b"water");
-    browser.wait(TIMEOUT, &format!("{note}?.includes('water') && {field}.value === 'juice'"));
-    browser.run("document.activeElement.blur()"); // must not overwrite the concurrent write
-    browser.run(&format!("{field}.focus()"));
-    press(&browser, "Escape");
-    browser.wait(TIMEOUT, &format!("{field}.value === 'water' && !{note}"));
-    site.wait_store(r#"{"drink":"water"}"#);
-
-    browser.run(&edit);
-    site.put("drink", b"wine");
-    browser.wait(TIMEOUT, &format!("{note}?.includes('wine')"));
-    press(&browser, "Enter");
-    site.wait_store(r#"{"drink":"juice"}"#);
-    browser.wait(TIMEOUT, &format!("{field}.value === 'juice' && !{note}"));
-    let is_saved = "document.querySelector('tr[data-key=drink] .saved')";
-    browser.wait(TIMEOUT, is_saved);
-    browser.run(&format!("{field}.dispatchEvent(new Event('input', {{ bubbles: true }}))"));
-    assert_eq!(browser.run(&format!("return {is_saved}")), json!(null));
-    assert_eq!(browser.console(), json!([]));
-}
-
-/// Leaving the field saves the edit, and the confirmation dialog for the delete opens before that save
-/// completes.
-#[test]
-#[ignore = "needs a browser"]
-fn a_row_of_the_live_page_can_be_deleted_during_an_edit() {
-    let directory = Directory::new("page-deletes");
-    let site = Site::start(Runtime::Tokio, "1", &directory);
-    let Some(browser) = Browser::start() else { return };
-    browser.open(&site.url());
-    site.put("drink", b"tea");
-    browser.wait(TIMEOUT, "document.querySelector('tr[data-key=drink] input')");
-    browser.run(
-        "const row = document.querySelector('tr[data-key=drink]'), [field, button] = row.querySelectorAll('input, button');
-         field.focus(); field.value = 'juice'; button.focus(); button.click()",
-    );
-    browser.answer_dialog(true);
-    browser.wait(TIMEOUT, "!document.querySelector('tr[data-key=drink]')");
-    site.wait_store("{}");
-    assert_eq!(browser.console(), json!([]));
-}
-
-#[test]
-#[ignore = "needs a browser"]
-fn a_failed_write_on_the_live_page_shows_the_error() {
-    let directory = Directory::new("page-writes");
-    let mut site = Site::start(Runtime::Tokio, "1", &directory);
-    let Some(browser) = Browser::start() else { return };
-    browser.open(&site.url());
-    browser.wait(TIMEOUT, "!document.forms[0].hidden");
-    let set = |key: &str| {
-        browser.run(&format!(
-            "const form = document.forms[0]; form.key.value = {key}; form.value.value = 'a'; form.requestSubmit()"
-        ))
-    };
-    let refused = |text: &str| {
-        browser.wait(TIMEOUT, &format!("document.querySelector('#refused').textContent.includes('{text}')"));
-    };
-    set("'n'.repeat(1025)");
-    refused("1024");
-    // Browsers would normalise the keys `.` and `..` away if they were sent in the path.
-    set("'.'");
-    site.wait_store(r#"{".":"a"}"#);
-    set("'..'");
-    site.wait_store(r#"{".":"a","..":"a"}"#);
-    assert_eq!(browser.run("return document.querySelector('#refused').textContent"), "");
-
-    let field = "document.querySelector('tr[data-key=\"..\"] input')";
-    let edit = |value: &str| {
-        browser.wait(TIMEOUT, field);
-        browser.run(&format!("{field}.focus(); {field}.value = {value}"));
-        press(&browser, "Enter");
-    };
-    edit("'x'.repeat(3 << 20)");
-    refused("1048576");
-    browser.wait(TIMEOUT, &format!("{field}.value === 'a'"));
-    edit("'b'");
-    site.wait_store(r#"{".":"a","..":"b"}"#);
-
-    // After a deletion the next row has the focus.
-    browser
-        .run("const button = document.querySelector('tr[data-key] button'); button.focus(); button.click()");
-    browser.answer_dialog(true);
-    site.wait_store(r#"{"..":"b"}"#);
-    browser.wait(TIMEOUT, "document.activeElement.ariaLabel === 'delete ..'");
-    site.process.kill();
-    edit("'c'");
-    refused("does not answer");
-    browser.wait(TIMEOUT, &format!("{field}.value === 'b'"));
-}
-
-#[test]
-#[ignore = "needs a browser"]
-fn the_live_page_shows_the_first_500_keys() {
-    let directory = Directory::new("page-many");
-    let site = Site::start(Runtime::Tokio, "1", &directory);
-    let Some(browser) = Browser::start() else { return };
-    browser.open(&site.url());
-    site.put("z", b"");
-    browser.wait(TIMEOUT, "document.querySelector('tr[data-key=z]')");
-    let note = "document.querySelector('#store .key').checkVisibility()";
-    assert_eq!(browser.run(&format!("return {note}")), false);
-    (0..500).for_each(|key| site.put(&format!("{key:03}"), b""));
-    let rows = "document.querySelectorAll('tr[data-key]')";
-    let is_full = format!("{rows}.length === 500 && {rows}[499].dataset.key === '499' && {note}");
-    browser.wait(TIMEOUT, &is_full);
-    browser.open(&site.url());
-    browser.wait(TIMEOUT, &is_full);
-}
-
-/// A proxy responds with 502 while its backend restarts. Browsers do not reconnect an `EventSource` after
-/// that on their own.
+/// A proxy responds with 502 while its backend restarts.
 #[test]
 #[ignore = "needs a browser"]
 fn live_page_reconnects_after_a_proxy_error() {
@@ -426,16 +262,14 @@ impl Instance {
         runtime.block_on(process.join(Store::open(store).unwrap()).expect(1).into_future()).unwrap();
         Instance { runtime, node, kv }
     }
+}
 
-    /// Serves the live page, and returns its URL.
-    fn serve_page(&self) -> String {
-        let listener = self.runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
-        let url = format!("http://{}/?token={PAGE_TOKEN}", listener.local_addr().unwrap());
-        let routes =
-            Page::new(&self.node).token(PAGE_TOKEN).router();
-        self.runtime.spawn(axum::serve(listener, routes).into_future());
-        url
-    }
+/// Serves a page, and returns its URL.
+pub(crate) fn serve(runtime: &tokio::runtime::Runtime, page: Page) -> String {
+    let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
+    let url = format!("http://{}/?token={PAGE_TOKEN}", listener.local_addr().unwrap());
+    runtime.spawn(axum::serve(listener, page.token(PAGE_TOKEN).router()).into_future());
+    url
 }
 
 #[test]
@@ -449,7 +283,7 @@ fn live_page_groups_the_nodes_of_a_process_into_an_instance() {
     let second = start(seed, "2", free_port());
     let third = start(seed, "3", free_port());
     let address = third.node.address();
-    browser.open(&first.serve_page());
+    browser.open(&serve(&first.runtime, Page::new(&first.node)));
     let status = |text: &str| {
         browser.wait(TIMEOUT, &format!("document.querySelector('#status').textContent.startsWith('{text}')"))
     };

@@ -1,7 +1,7 @@
 //! Tests that the examples print a link to their page which works, and admit no visitor without its token.
 
 use crate::process::{Process, Runtime, free_address, free_port, program};
-use crate::three::demo_ports;
+use crate::three_page::demo_ports;
 use devts_harness::http::{Connection, Request};
 use devts_harness::{Child, Directory, binary, proxy, wait_for, wait_until};
 use devts_nodes::Kv;
@@ -74,7 +74,8 @@ fn services_need_the_token_that_they_print() {
     let [three, rooms] = ["three", "rooms"].map(program);
     let sqlite = binary("devts-sqlite").unwrap();
     let sqlite_address = free_address();
-    let services: [(_, &[&str]); 3] = [(three, &["serve"]), (rooms, &[]), (sqlite, &["serve", &sqlite_address])];
+    let services: [(_, &[&str]); 3] =
+        [(three, &["serve"]), (rooms, &[]), (sqlite, &["serve", &sqlite_address])];
     for (program, arguments) in services {
         let directory = Directory::new("token-services");
         let mut command = Command::new(program);

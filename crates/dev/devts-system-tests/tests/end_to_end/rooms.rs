@@ -24,16 +24,16 @@ fn retry(port: u16, line: &str, body: &str) {
     wait_until(line, || put_or_get(port, line, body)).unwrap();
 }
 
-struct House {
+pub(crate) struct House {
     /// Before the directory, so that they are killed before it is removed.
-    instances: Vec<Process>,
+    pub(crate) instances: Vec<Process>,
     directory: Directory,
-    http_ports: [u16; 3],
+    pub(crate) http_ports: [u16; 3],
     cluster_ports: [u16; 3],
 }
 
 impl House {
-    fn start(test: &str) -> House {
+    pub(crate) fn start(test: &str) -> House {
         let ports = || [(); 3].map(|()| free_port());
         let directory = Directory::new(test);
         let mut house =
@@ -202,4 +202,45 @@ fn room_closes_on_its_timer_and_the_live_page_shows_all_stores_on_a_phone() {
         browser.run(&format!("return [document.documentElement.scrollWidth, {widest} <= 390]")),
         json!([390, true])
     );
+}
+
+/// Opens a room on the first instance.
+fn open_room(browser: &Browser, house: &House) {
+    browser.open(&format!("http://127.0.0.1:{}/?room=vase", house.http_ports[0]));
+    browser.wait_for_text("#clock", "left");
+}
+
+#[test]
+#[ignore = "needs a browser"]
+fn room_keeps_what_a_bidder_has_typed() {
+    let Some(browser) = Browser::start() else { return };
+    let house = House::start("rooms-input");
+    open_room(&browser, &house);
+    let name = "n".repeat(100);
+    browser.paste("[name=amount]", "500");
+    browser.paste("[name=bidder]", &name);
+    retry(house.http_ports[1], "PUT /rooms/vase/bids/1", r#"{"bidder": "Grace", "amount": 7}"#);
+    browser.wait_for_text("li", "Grace");
+    assert_eq!([browser.value("[name=amount]"), browser.value("[name=bidder]")], ["500", &name]);
+    browser.run("document.forms[0].requestSubmit()");
+    browser.wait_for_text("#state", "1 to 64 characters");
+
+    browser.paste("[name=bidder]", "Ada");
+    browser.run("document.forms[0].requestSubmit()");
+    browser.wait_for_text("li", "500");
+    browser.wait(TIMEOUT, "document.forms[0].amount.value === '501'");
+}
+
+#[test]
+#[ignore = "needs a browser"]
+fn room_says_when_its_bids_are_out_of_date() {
+    let Some(browser) = Browser::start() else { return };
+    let mut house = House::start("rooms-outdated");
+    open_room(&browser, &house);
+    house.instances[0].signal("STOP");
+    browser.wait_for_text("body", "Out of date");
+    house.instances[0].signal("CONT");
+    browser.wait(TIMEOUT, "!document.body.innerText.includes('Out of date')");
+    house.instances[0].kill();
+    browser.wait_for_text("body", "Out of date");
 }

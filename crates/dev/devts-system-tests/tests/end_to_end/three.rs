@@ -1,98 +1,10 @@
-//! Tests the `three` example: its page in a real browser, and its service as it would run behind a proxy.
+//! Tests the service of the `three` example as it would run behind a proxy.
 
-use crate::browser::Browser;
 use crate::process::{Process, Runtime, free_port, program};
 use devts_harness::http::{Connection, Request, Response};
-use devts_harness::{Directory, TIMEOUT, free_ports, reserve_port, wait_for};
-use serde_json::json;
+use devts_harness::{Directory, wait_for};
 use std::io::{ErrorKind, Read, Write};
 use std::process::Command;
-
-// ---- the page ----
-
-/// Reserves four consecutive HTTP ports and the cluster ports, which are 1000 higher. Returns the first.
-pub(crate) fn demo_ports() -> u16 {
-    let mut candidates = std::iter::repeat_with(|| free_ports(4).unwrap());
-    candidates.find(|first| (0..4).all(|offset| reserve_port(first + 1000 + offset))).unwrap()
-}
-
-/// The page, with one frame for each of the instances 1, 2 and 3.
-struct Page(Browser);
-
-impl Page {
-    fn run(&self, instance: u16, script: &str) -> serde_json::Value {
-        self.0.enter_frame(instance - 1);
-        self.0.run(&format!("const $ = (selector) => document.querySelector(selector); {script}"))
-    }
-
-    /// Waits until the instance's frame is connected, and the element's text contains `text`.
-    fn wait(&self, instance: u16, selector: &str, text: &str) {
-        self.0.enter_frame(instance - 1);
-        let element = format!("document.querySelector('body:not(.offline) {selector}')");
-        self.0.wait(TIMEOUT, &format!("{element}?.textContent.includes({})", json!(text)));
-    }
-
-    fn submit(&self, instance: u16, input: &str, text: &str) {
-        self.run(
-            instance,
-            &format!("$('{input}').value = {}; $('{input}').form.requestSubmit()", json!(text)),
-        );
-    }
-
-    /// Presses a button above an instance's frame, and waits until the instance is in `state`.
-    fn press(&self, instance: u16, button: &str, state: &str) {
-        self.0.leave_frames();
-        let card = format!("article:nth-child({instance})");
-        self.0.run(&format!("document.querySelector('{card} .{button}').click()"));
-        self.0.wait(TIMEOUT, &format!("document.querySelector('{card}.{state}')"));
-    }
-}
-
-#[test]
-#[ignore = "needs a browser"]
-fn survivors_take_over_from_a_killed_instance_which_then_catches_up() {
-    let directory = Directory::new("three");
-    let port = demo_ports();
-    let mut demo = Process::start(Runtime::Tokio, "three", &[&port.to_string()], directory.path());
-    let Some(browser) = Browser::start() else { return };
-    browser.open(demo.wait_out("open http://").trim_start_matches("open "));
-    browser.wait(TIMEOUT, "document.querySelectorAll('article.running').length == 3");
-    assert_eq!(browser.run("return document.querySelector('#live').pathname"), "/cluster");
-    let page = Page(browser);
-
-    page.wait(1, "#login", "Log in");
-    page.submit(1, "#name", "Ada");
-    (1..=3).for_each(|instance| page.wait(instance, "#online", "Ada123"));
-    page.wait(1, "#job", "on instance");
-    let owner = page.run(1, "return +$('#job').textContent.at(-1)").as_u64().unwrap() as u16;
-    let survivor = owner % 3 + 1;
-
-    page.submit(owner, "#text", "before");
-    page.wait(owner, "#lines", "Ada before");
-
-    // Six mails occupy the workers of all instances, so the kill normally interrupts two of them.
-    page.run(survivor, "$('[data-mails=\"6\"]').click()");
-    page.run(owner, "window.isSamePage = true");
-    page.press(owner, "kill", "killed");
-    page.submit(survivor, "#text", "<i>still here</i>");
-    page.wait(survivor, "#lines", "Ada <i>still here</i>");
-    page.wait(survivor, "#online", &"Ada123".replace(&owner.to_string(), ""));
-    let has_moved = format!("!document.querySelector('#job').textContent.endsWith(' {owner}')");
-    page.0.wait(TIMEOUT, &has_moved);
-    page.wait(survivor, "#job", "on instance");
-    page.wait(survivor, "#queue", "0 waiting, 0 running, 6 sent");
-
-    page.press(owner, "restart", "running");
-    page.wait(owner, "#lines", "Ada <i>still here</i>");
-    page.wait(owner, "#online", "Ada123");
-    assert_eq!(page.run(owner, "return window.isSamePage"), true, "the page must resume, and not reload");
-    let lines =
-        |instance| page.run(instance, "return [...$('#lines').children].map((line) => line.lastChild.data)");
-    assert_eq!([lines(owner), lines(survivor)], [(); 2].map(|()| json!([" before", " <i>still here</i>"])));
-    assert!(demo.terminate().success());
-}
-
-// ---- the service behind a proxy ----
 
 const ORIGIN: &str = "https://chat.test";
 const WEBSOCKET: [(&str, &str); 4] = [
@@ -165,7 +77,7 @@ fn serve(directory: &Directory) -> (Process, u16) {
 #[test]
 fn service_behind_an_https_proxy_accepts_only_its_origin_and_logged_in_users() {
     let directory = Directory::new("three-serve");
-    let (_service, port) = serve(&directory);
+    let (service, port) = serve(&directory);
     let post =
         |path, cookie: &[(&str, &str)], body| request(port, &format!("POST {path}"), ORIGIN, cookie, body);
 
@@ -200,6 +112,10 @@ fn service_behind_an_https_proxy_accepts_only_its_origin_and_logged_in_users() {
 
     let denied = (0..20).map(|_| post("/login", &[], "Ada")).find(|response| response.status == 429);
     assert!(denied.unwrap().header("retry-after").unwrap().parse::<u32>().unwrap() <= 12);
+
+    service.signal("TERM");
+    service.wait_log("stop signal"); // so that the earlier lines have been read
+    assert!(!service.logged().concat().contains("suspicious"), "a logout is not suspicious");
 }
 
 #[test]

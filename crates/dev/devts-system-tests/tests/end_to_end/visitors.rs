@@ -116,7 +116,7 @@ fn requests_from_other_web_sites_are_rejected() {
         ("PUT", "/store/drink", &[("origin", "http://elsewhere.example")], 403),
         ("PUT", "/page/store/drink", &[("origin", "null")], 403),
         ("DELETE", "/page/store/drink", &[("origin", &own_origin)], 403), // does not match the `host` header
-        ("GET", "/", &[("sec-fetch-site", "cross-site")], 200), // a link to the page
+        ("GET", "/", &[("sec-fetch-site", "cross-site")], 200),           // a link to the page
     ];
     for (method, path, headers, status) in table {
         let (got, text) = site.request_with(method, path, headers, b"");
