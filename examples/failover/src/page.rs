@@ -18,9 +18,9 @@ const PANEL: &str = include_str!("panel.html");
 const MAX_PAGE_BYTES: usize = 1 << 20;
 
 pub(crate) async fn listen(port: u16) -> Result<Server> {
-    Server::bind(Tokio::current()?, format!("127.0.0.1:{port}"))
-        .await
-        .map_err(|error| Error::msg(format!("cannot serve the page: {error}. Omit the port to get a free one")))
+    Server::bind(Tokio::current()?, format!("127.0.0.1:{port}")).await.map_err(|error| {
+        Error::msg(format!("cannot serve the page: {error}. Omit the port to get a free one"))
+    })
 }
 
 pub(crate) async fn serve(listener: Server, cluster: &Cluster, progress: Progress) -> Result {

@@ -39,7 +39,8 @@ pub(super) fn router(process: &Process, settings: &Settings, started: Started) -
         .route("/", get((policy, Html(include_str!("assets/app.html")))))
         .route("/app.css", get(([(CONTENT_TYPE, "text/css")], include_str!("assets/app.css"))))
         .route("/app.js", get(([(CONTENT_TYPE, "text/javascript")], include_str!("assets/app.js"))))
-        // `/ready` is for the load balancer, and needs no quorum. `/ready/store` is for a script that deploys.
+        // `/ready` is for the load balancer, and needs no quorum. `/ready/store` is for a script that
+        // deploys.
         .route("/ready", probe(Process::can_serve))
         .route("/ready/store", probe(Process::ready))
         .fallback(forward)

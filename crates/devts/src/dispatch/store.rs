@@ -54,8 +54,8 @@ pub(super) struct Persistence {
     encoding_time: Duration,
     next: Duration,
     pub(super) changes: ChangeDetector,
-    /// Whether the state has changes that replaying the journal would not reproduce. That is uncertain if both
-    /// event handlers and other code have run, for example in a call that emits an event.
+    /// Whether the state has changes that replaying the journal would not reproduce. That is uncertain if
+    /// both event handlers and other code have run, for example in a call that emits an event.
     unpersisted: Change,
     /// Whether an `Item::Store` is scheduled.
     planned: bool,
