@@ -1,6 +1,6 @@
 //! Silent, stalled and idle clients cost the HTTP server of an example little, and cannot end it.
 
-use crate::process::{Process, Runtime, devts, free_address, free_port, program};
+use crate::process::{PAGE_TOKEN, Process, Runtime, devts, free_address, free_port, program};
 use devts_harness::http::{Connection, Request};
 use devts_harness::{Directory, TIMEOUT, binary, run, wait_until};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -48,7 +48,7 @@ impl Server {
             .args(arguments.iter().map(fill_in))
             .envs([("HTTP_BIND", &address), ("HTTP_ADDRESS", &address), ("HTTP_PORT", &port.to_string())])
             .envs([("DEVTS_BIND", cluster.as_str()), ("DEVTS_EXPECT", "1")])
-            .envs([("SHARD_COUNT", "2"), ("SHARDS", "0-1")])
+            .envs([("SHARD_COUNT", "2"), ("SHARDS", "0-1"), ("PAGE_TOKEN", PAGE_TOKEN)])
             .env("DEVTS_DATA", data.path());
         let process = Process::run(Runtime::Tokio, command, &program.display().to_string());
         Server { process, port, cluster, probe, _data: data }
@@ -120,13 +120,12 @@ impl Server {
 /// Checks an example that stores values under `path`.
 fn check_store(program: PathBuf, arguments: &[&str], path: &str, download: &str) {
     let server = Server::start(program, arguments, Request::new(format!("PUT {path}/small")).body("tea"));
-    check_running_store(&server, path, download);
+    check_running_store(&server, &format!("PUT {path}/large"), download);
 }
 
-fn check_running_store(server: &Server, path: &str, download: &str) {
-    let upload = format!("PUT {path}/large");
-    assert!(server.succeeds(&Request::new(&upload).body(vec![b'x'; VALUE_BYTES])));
-    server.assert_withstands_silence(&upload);
+fn check_running_store(server: &Server, upload: &str, download: &str) {
+    assert!(server.succeeds(&Request::new(upload).body(vec![b'x'; VALUE_BYTES])));
+    server.assert_withstands_silence(upload);
     server.assert_withstands_downloads(&Request::new(download), 400);
 }
 
@@ -165,7 +164,7 @@ fn shards_withstands_idle_clients() {
     let init = run(Command::new(devts()).args(["init", &server.cluster])).unwrap();
     assert!(init.status.success(), "{init:?}");
     server.wait_until_it_serves();
-    check_running_store(&server, "/keys", "GET /keys/large");
+    check_running_store(&server, "PUT /keys/large", "GET /keys/large");
 }
 
 #[test]
@@ -177,7 +176,10 @@ fn service_withstands_idle_clients() {
 #[test]
 #[ignore = "slow"]
 fn http_withstands_idle_clients() {
-    check_store(program("http"), &[&free_port().to_string(), "PORT"], "/store", "GET /store");
+    let route = |route| format!("{route}?token={PAGE_TOKEN}");
+    let probe = Request::new(route("PUT /store/small")).body("tea");
+    let server = Server::start(program("http"), &[&free_port().to_string(), "PORT"], probe);
+    check_running_store(&server, &route("PUT /store/large"), &route("GET /store"));
 }
 
 #[test]
