@@ -8,8 +8,8 @@
 //! ```sh
 //! export PAGE_TOKEN=$(openssl rand -hex 16)
 //! for port in 8080 8081; do cargo run --example http 2233 $port & done
-//! curl -X PUT --data tea "http://127.0.0.1:8080/store/drink?token=$PAGE_TOKEN"
-//! curl "http://127.0.0.1:8081/store?token=$PAGE_TOKEN"
+//! curl --retry 9 --retry-connrefused -X PUT --data tea "http://127.0.0.1:8080/store/drink?token=$PAGE_TOKEN"
+//! curl --retry 9 --retry-connrefused "http://127.0.0.1:8081/store?token=$PAGE_TOKEN"
 //! ```
 
 use axum::body::Bytes;
@@ -52,8 +52,7 @@ fn main() -> ExitCode {
             say(format_args!("live page: http://localhost:{http_port}/?token={token}"));
             token
         });
-        runtime.spawn(Box::pin(server.serve(router(node.into(), metrics, token), process.shutdown_signal())));
-        process.run_until(stop).await
+        process.run_until(server.serve(router(node.into(), metrics, token), stop)).await
     })
 }
 

@@ -54,7 +54,7 @@ impl Server {
     /// Serves until `shutdown` completes, and then until the requests in progress have their responses.
     ///
     /// A handler is called once its whole request has arrived. The request has the client's `SocketAddr` as
-    /// an extension, where the live page and the rate limits look for it.
+    /// an extension, where the rate limits look for it.
     pub async fn serve(self, routes: Router, shutdown: impl Future<Output = ()>) {
         let connections = Connections::new(self.runtime.clone());
         self.run(connections, bodies::within_budgets(routes), shutdown).await;
@@ -68,13 +68,14 @@ impl Server {
 
     async fn run(self, connections: Connections, routes: Router, shutdown: impl Future<Output = ()>) {
         let stop = watch::Sender::new(());
-        select(pin!(shutdown), pin!(self.keep_accepting(connections, routes, &stop))).await;
+        select(pin!(shutdown), pin!(self.keep_accepting(&connections, routes, &stop))).await;
         drop(self);
         stop.send_replace(());
+        // The deadlines of `connections` end this wait.
         stop.closed().await;
     }
 
-    async fn keep_accepting(&self, connections: Connections, routes: Router, stop: &watch::Sender<()>) {
+    async fn keep_accepting(&self, connections: &Connections, routes: Router, stop: &watch::Sender<()>) {
         loop {
             match self.listener.accept().await {
                 Ok((stream, peer)) => {
