@@ -68,7 +68,8 @@ pub struct KvInfo {
 /// instead, and a key that it has written itself can reappear.
 ///
 /// If more than 100 000 keys expire while a replica is cut off, and that replica has an earlier value of such
-/// a key with a longer TTL or none, the value can reappear, with a warning.
+/// a key with a longer TTL or none, the value can reappear, with a warning. If it is older than a discarded
+/// delete, that replica stops instead.
 ///
 /// # Expiry
 ///

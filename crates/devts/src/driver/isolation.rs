@@ -32,7 +32,7 @@ impl Driver {
             *lock(&self.core.joining.joiners) = self.engine.joiners().collect();
             self.report_waiting(now);
         } else if self.stopping.is_none() {
-            self.review_census(now);
+            self.review_headcount(now);
             self.report_alone(now);
             self.enforce_minority_rule(now);
         }

@@ -59,7 +59,7 @@ use links::port::Registration;
 use log::Level;
 use member_log::Remnants;
 use minority::Minority;
-use outnumbered::Census;
+use outnumbered::Headcount;
 use record::RecordUpkeep;
 use reunion::Reunion;
 use roster::RosterUpkeep;
@@ -121,7 +121,7 @@ pub(crate) struct Driver {
     minority: Minority,
     record: RecordUpkeep,
     reunion: Reunion,
-    census: Census,
+    headcount: Headcount,
     roster: RosterUpkeep,
     remnants: Remnants,
     name_watcher: NameWatcher,
@@ -213,7 +213,7 @@ impl Driver {
             minority: Minority::default(),
             record: RecordUpkeep::default(),
             reunion: Reunion::default(),
-            census: Census::default(),
+            headcount: Headcount::default(),
             roster: RosterUpkeep::default(),
             remnants: Remnants::default(),
             name_watcher,

@@ -14,7 +14,7 @@ use std::time::Duration;
 const RESUMPTION: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
-pub(super) struct Census {
+pub(super) struct Headcount {
     /// How many nodes of this kind have been seen together, up to `expect`. All nodes of a process share
     /// `expect`, so a kind may have fewer nodes than that.
     size: usize,
@@ -33,37 +33,37 @@ struct Failed {
 
 impl Driver {
     /// A node that joins on the smaller side of a partition knows the other side only as failed members.
-    pub(super) fn take_census_at_join(&mut self) {
+    pub(super) fn take_headcount_at_join(&mut self) {
         let own_kind = self.engine.known().filter(|known| known.claim.kind == self.core.kind);
         let failed = own_kind.filter(|known| matches!(known.state, State::Down(_)));
-        self.census.failed =
+        self.headcount.failed =
             failed.map(|known| Failed { node: known.claim.life.node, has_exited: false }).collect();
-        self.census.size = self.count_reachable() + self.census.failed.len();
-        self.compare_with_census();
+        self.headcount.size = self.count_reachable() + self.headcount.failed.len();
+        self.compare_with_headcount();
     }
 
     /// Must follow [`note_reunion`](Driver::note_reunion), so that a returning node is seen to be catching up
     /// before it stops being outnumbered.
-    pub(super) fn update_census(&mut self, change: &MemberChange) {
+    pub(super) fn update_headcount(&mut self, change: &MemberChange) {
         if change.member.kind != self.core.kind || change.kind == ChangeKind::Updated {
             return;
         }
         let node = change.member.life.node;
-        self.census.failed.retain(|failed| failed.node != node);
+        self.headcount.failed.retain(|failed| failed.node != node);
         if change.kind == ChangeKind::Failed {
-            self.census.failed.push(Failed { node, has_exited: false });
+            self.headcount.failed.push(Failed { node, has_exited: false });
         }
-        self.compare_with_census();
+        self.compare_with_headcount();
     }
 
     /// Follows the results of dials, and drops the nodes that have been replaced. Called about once per
     /// second.
-    pub(super) fn review_census(&mut self, now: Instant) {
+    pub(super) fn review_headcount(&mut self, now: Instant) {
         self.note_pause(now);
         self.core.review_cut_off();
-        self.compare_with_census();
-        let vacancies = self.census.size - self.count_reachable();
-        let failed = &mut self.census.failed;
+        self.compare_with_headcount();
+        let vacancies = self.headcount.size - self.count_reachable();
+        let failed = &mut self.headcount.failed;
         // If it is unclear which node a newcomer has replaced, the one that may still run is kept.
         failed.sort_by_key(|failed| !failed.has_exited);
         failed.drain(..failed.len().saturating_sub(vacancies));
@@ -73,21 +73,21 @@ impl Driver {
     /// fail, and was cut off all the same. Must follow the start of a round of catching up.
     pub(super) fn note_own_removal(&mut self, now: Instant) {
         self.note_pause(now);
-        if self.census.resumed_at.is_some_and(|resumed_at| now < resumed_at + RESUMPTION) {
+        if self.headcount.resumed_at.is_some_and(|resumed_at| now < resumed_at + RESUMPTION) {
             self.core.condition.set_cut_off();
         }
     }
 
     fn note_pause(&mut self, now: Instant) {
         let longest = self.core.config.engine.silent_after.max(Duration::from_secs(2));
-        if self.census.reviewed_at.replace(now).is_some_and(|previous| now.since(previous) > longest) {
-            self.census.resumed_at = Some(now);
+        if self.headcount.reviewed_at.replace(now).is_some_and(|previous| now.since(previous) > longest) {
+            self.headcount.resumed_at = Some(now);
         }
     }
 
-    fn compare_with_census(&mut self) {
+    fn compare_with_headcount(&mut self) {
         let reachable = self.count_reachable();
-        let Census { size, failed, .. } = &mut self.census;
+        let Headcount { size, failed, .. } = &mut self.headcount;
         *size = reachable.max(*size).min(self.core.config.engine.expect);
         for failed in failed.iter_mut() {
             match self.engine.known_of(failed.node).map(|known| known.state) {

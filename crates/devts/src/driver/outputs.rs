@@ -60,7 +60,7 @@ impl Driver {
                         self.review_sibling(&change.member);
                     }
                     self.note_reunion(now, &change);
-                    self.update_census(&change);
+                    self.update_headcount(&change);
                     self.note_change_of_majority(&change);
                     self.member_changed(now, &change);
                 }
@@ -222,7 +222,7 @@ impl Driver {
         origins.for_each(|origin| _ = self.review_origin(origin));
         self.awaits_dial_back = true;
         self.name_watcher.start(&self.core);
-        self.take_census_at_join();
+        self.take_headcount_at_join();
         self.note_origins(now);
         self.roster.joined_at = now;
         let join = Box::new(self.join_point(now));

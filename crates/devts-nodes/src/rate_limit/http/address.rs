@@ -37,7 +37,7 @@ pub(super) const NO_PEER: Rejection = (
 ///
 /// [`RateLimitLayer`](crate::rate_limit::RateLimitLayer) inserts it into the extensions of the request. With
 /// the feature `axum` it is an extractor, which also works without that layer. It then takes the
-/// `TrustedProxies` from the extensions, and responds with 500 if `ConnectInfo` is missing.
+/// `TrustedProxies` from the extensions, and responds with 500 if the peer's address is missing.
 ///
 /// # Examples
 ///
