@@ -77,8 +77,8 @@ pub(super) async fn disk_resolves_names_as_paths(runtime: ArcRuntime) {
         assert_eq!(inner.read("file")?, b"inside");
         assert_eq!(disk.list()?, ["inner"]);
         assert!(disk.open("inner").is_err(), "opened a directory as a file");
-        inner.open("../outside")?.write_at(0, b"outside")?;
-        assert_eq!(disk.read("outside")?, b"outside");
+        assert_eq!(failure(inner.open("../outside")), Some(ErrorKind::InvalidInput));
+        assert_eq!(disk.list()?, ["inner"]);
         assert_eq!(inner.list()?, ["file"]);
         Ok(())
     });

@@ -23,7 +23,7 @@ use std::path::Path;
 /// Only synced data survives a power loss. A file's content is durable after [`File::sync`], and its
 /// directory entry is durable after [`Disk::sync`].
 ///
-/// A real directory refuses a name that leads out of it, such as `../outside`. Many file systems ignore case
+/// A name that leads out of the directory, such as `../outside`, is refused. Many file systems ignore case
 /// or limit a name to 255 bytes, so encode or hash a client's key before you use it as a name.
 pub trait Disk: Send + Sync + Debug + 'static {
     /// Opens a file, creating it if it does not exist.

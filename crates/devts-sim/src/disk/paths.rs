@@ -23,17 +23,20 @@ impl State {
 
     /// Returns the path of a file, which need not exist, given its name relative to a directory.
     pub(super) fn resolve_file(&self, directory: &str, name: &str) -> io::Result<String> {
-        let mut prefix = start_of(directory, name);
+        if name.starts_with('/') || name.split('/').any(|part| part == "..") {
+            return Err(refusal(ErrorKind::InvalidInput, name));
+        }
+        let mut prefix = directory.to_owned();
         let (parents, file) = name.rsplit_once('/').unwrap_or(("", name));
         for parent in parents.split('/').filter(|parent| !parent.is_empty()) {
             prefix = self.enter(prefix, parent)?;
-            if parent != ".." && !self.is_directory(&prefix) {
+            if !self.is_directory(&prefix) {
                 return Err(refusal(ErrorKind::NotFound, &prefix));
             }
         }
         check_name(file)?;
         let path = prefix + file;
-        if matches!(file, "" | "." | "..") || self.is_directory(&format!("{path}/")) {
+        if matches!(file, "" | ".") || self.is_directory(&format!("{path}/")) {
             return Err(refusal(ErrorKind::IsADirectory, &path));
         }
         Ok(path)
