@@ -68,6 +68,13 @@ impl Parts {
         Ok(backup)
     }
 
+    /// Takes up capacity that a replacement cannot free.
+    async fn add_reserved_keys(&self, numbers: Range<usize>) -> Result {
+        let kv = self.services.kv().with_reserved_keys();
+        kv.node().with(|kv, _| kv.reserve_prefix("reserved/")).await?;
+        Ok(kv.put_all(numbers.map(|number| (format!("reserved/{number}"), "new"))).await?)
+    }
+
     /// Sets or deletes keys of the map.
     async fn set_keys(&self, numbers: Range<usize>, value: Option<&'static str>) -> Result {
         let writes = numbers.map(move |number| (format!("key/{number}"), value.map(Into::into)));
@@ -173,17 +180,28 @@ fn restore_whose_upload_fits_but_whose_new_journal_does_not_changes_no_part() {
 fn restore_that_would_exceed_the_limits_of_a_map_changes_no_part() {
     with_parts(1, async |_, parts| {
         let backup = parts.back_up_and_delete_keys(0..1500).await?;
-        parts.set_keys(1500..MAX_KEYS, Some("new")).await?;
+        parts.add_reserved_keys(1500..MAX_KEYS).await?;
         assert_refused(parts.services.backups().replace(&backup).await.unwrap_err(), "the map is full");
         assert_eq!(parts.generations().await?, [NEW; 4]);
         assert_eq!(parts.services.kv().get("key/0").await?, None);
 
         // Now the keys fit exactly, and overwriting them takes no further capacity.
-        parts.set_keys(1500..1501, None).await?;
+        parts.services.kv().with_reserved_keys().delete("reserved/1500").await?;
         for _ in 0..2 {
             assert_eq!(parts.services.backups().replace(&backup).await?.keys, 1501);
         }
         assert_eq!(parts.generations().await?, [OLD; 4]);
+        Ok(())
+    });
+}
+
+#[test]
+fn replacement_frees_the_capacity_that_later_keys_have_taken() {
+    with_parts(1, async |_, parts| {
+        let backup = parts.back_up_and_delete_keys(0..1500).await?;
+        parts.set_keys(1500..1500 + MAX_KEYS - 1, Some("new")).await?;
+        let restored = parts.services.backups().replace(&backup).await?;
+        assert_eq!((restored.keys, restored.deleted_keys), (1501, MAX_KEYS as u64 - 1));
         Ok(())
     });
 }
@@ -288,7 +306,7 @@ fn restore_changes_no_part_if_a_map_fills_up_during_the_uploads() {
         let fill = async {
             until_first_upload(instances).await;
             disk.set_speed(None);
-            parts.set_keys(1500..MAX_KEYS, Some("new")).await
+            parts.add_reserved_keys(1500..MAX_KEYS).await
         };
         let (restored, filled) = join(parts.services.backups().replace(&backup), fill).await;
         filled?;

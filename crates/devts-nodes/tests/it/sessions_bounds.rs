@@ -132,7 +132,7 @@ fn login_with_clear_works_on_an_issued_id_and_fails_on_any_other() {
 
 #[test]
 fn logout_wins_over_a_login_with_clear() {
-    Three::run(async |three| {
+    Three::run_always_serving(async |three| {
         let issued = three.replace_cookie(Id(7)).await?;
         let emptied = three.request(EXACT, three.log_in(EXACT).await?).await?;
         emptied.clear().await;
@@ -193,7 +193,7 @@ fn sessions_do_not_fill_the_map_of_a_worker() -> Result {
     devts::block_on(async {
         let process = devts::Process::temporary()?;
         let builder = Services::builder().kv_config(KvConfig { limits: MAP, ..KvConfig::default() });
-        let kv = builder.start(&process).await?.kv().clone();
+        let kv = builder.start(&process).await?.kv().with_reserved_keys();
         kv.node().sleep(SECOND / 5).await;
         kv.put_all((0..SESSIONS).map(|key| (format!("session/~{key}"), "{}"))).await?;
         kv.put("flag", "on").await?;
@@ -419,7 +419,8 @@ fn replicated_sessions_do_not_fill_the_map_of_a_worker() {
         });
         cluster.start_together(0..3, 10 * SECOND).await;
         let web = cluster.node(0).unwrap().with(|instance, _| instance.0.sessions()).await?;
-        let worker = cluster.node(1).unwrap().with(|instance, _| instance.0.kv().clone()).await?;
+        let worker =
+            cluster.node(1).unwrap().with(|instance, _| instance.0.kv().with_reserved_keys()).await?;
         for user in 0..SESSIONS {
             let session = Session::new(None, Arc::new(web.clone()), None);
             session.insert("user", user).await?;
