@@ -115,7 +115,8 @@ fn service_behind_an_https_proxy_accepts_only_its_origin_and_logged_in_users() {
 
     service.signal("TERM");
     service.wait_log("stop signal"); // so that the earlier lines have been read
-    assert!(!service.logged().concat().contains("suspicious"), "a logout is not suspicious");
+    let warnings = service.logged().concat().matches("suspicious").count();
+    assert_eq!(warnings, 1, "only the request with the ended cookie is suspicious, and not the logout");
 }
 
 #[test]
