@@ -24,6 +24,15 @@ struct Replicas {
 
 impl Replicas {
     fn run(count: usize, configure: fn(&mut Config), test: impl AsyncFnOnce(&Replicas) -> Result) {
+        assert_eq!(Replicas::first_failure(count, configure, test), None);
+    }
+
+    /// Like [`run`](Replicas::run), but returns the error of the first node that has failed.
+    fn first_failure(
+        count: usize,
+        configure: fn(&mut Config),
+        test: impl AsyncFnOnce(&Replicas) -> Result,
+    ) -> Option<String> {
         let world = World::with(1, Settings::default(), Mode::Keep(10_000_000));
         let mut config = Config::lan();
         configure(&mut config);
@@ -37,7 +46,7 @@ impl Replicas {
             test(&replicas).await
         });
         result.unwrap().unwrap();
-        assert!(replicas.cluster.broken().is_none(), "{:?}", replicas.cluster.broken());
+        replicas.cluster.broken().map(|failure| format!("{failure:?}"))
     }
 
     fn kv(&self, node: usize) -> KvHandle {

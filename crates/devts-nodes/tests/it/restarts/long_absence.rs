@@ -12,8 +12,21 @@ const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Runs a test on replicas that all have the key `old`. Three replicas are expected.
 fn run(count: usize, test: impl AsyncFnOnce(&Replicas) -> Result) {
+    assert_eq!(first_failure(count, test), None);
+}
+
+/// Runs a test on four replicas, in which the last one has to give up its map.
+fn run_with_stale_map(test: impl AsyncFnOnce(&Replicas) -> Result) {
+    let failure = first_failure(4, test).expect("the replica fails");
+    assert!(
+        failure.contains("node: 3") && failure.contains("Move the directory of this map away"),
+        "{failure}"
+    );
+}
+
+fn first_failure(count: usize, test: impl AsyncFnOnce(&Replicas) -> Result) -> Option<String> {
     logs::capture();
-    Replicas::run(
+    Replicas::first_failure(
         count,
         |config| {
             config.engine.forget_after = MINUTE;
@@ -23,7 +36,7 @@ fn run(count: usize, test: impl AsyncFnOnce(&Replicas) -> Result) {
             replicas.kv(0).put("old", "Ada").ttl(YEAR).everywhere().await?;
             test(replicas).await
         },
-    );
+    )
 }
 
 impl Replicas {
@@ -153,7 +166,7 @@ impl Replicas {
 #[test]
 #[ignore = "slow"]
 fn old_disk_that_has_missed_discarded_tombstones_is_refused_and_kept() {
-    run(4, async |replicas| {
+    run_with_stale_map(async |replicas| {
         replicas.diverge_last(4).await?;
         replicas.take_down(3, false).await?;
         replicas.cluster.apply(&Fault::Heal)?;
@@ -178,7 +191,7 @@ fn old_disk_that_has_missed_discarded_tombstones_is_refused_and_kept() {
 #[test]
 #[ignore = "slow"]
 fn running_replica_that_has_missed_discarded_tombstones_stops() {
-    run(4, async |replicas| {
+    run_with_stale_map(async |replicas| {
         replicas.diverge_last(4).await?;
         replicas.delete_old_among_many().await?;
         replicas.abandon_last().await?;
@@ -186,8 +199,7 @@ fn running_replica_that_has_missed_discarded_tombstones_stops() {
         replicas.cluster.apply(&Fault::Heal)?;
         replicas.settle().await;
         assert_eq!(replicas.kv(0).get("old").await?, None);
-        let error = last.node().stopped().await.unwrap_err().to_string();
-        assert!(error.contains("Move the directory of this map away"), "{error}");
+        assert!(last.node().stopped().await.is_err());
         Ok(())
     });
 }
