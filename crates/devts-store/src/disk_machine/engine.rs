@@ -101,11 +101,24 @@ pub(crate) struct Engine {
     /// The indexes of the last batch that did not fit on the disk. Its commands are retried one at a time,
     /// which takes less space, and shows which of them does not fit.
     isolated: Range<u64>,
+    /// Keeps the next process from trusting the files, after `sync` has failed for this reason.
+    record_failed_sync: Box<dyn Fn(&str) + Send>,
 }
 
 impl Engine {
     pub(crate) fn new(machine: Box<dyn AnyDiskMachine>) -> Engine {
-        Engine { machine, files: Files::default(), lock: None, has_records: false, isolated: 0..0 }
+        Engine {
+            machine,
+            files: Files::default(),
+            lock: None,
+            has_records: false,
+            isolated: 0..0,
+            record_failed_sync: Box::new(|_| {}),
+        }
+    }
+
+    pub(crate) fn on_failed_sync(&mut self, record: impl Fn(&str) + Send + 'static) {
+        self.record_failed_sync = Box::new(record);
     }
 
     pub(crate) fn files(&self) -> Files {
@@ -233,11 +246,19 @@ impl Engine {
         Ok(Ok(AppliedBatch { ids, replies, bytes, starts_period }))
     }
 
-    /// A failure is never retried, because a second fsync can succeed although the data is lost.
+    /// A failure is never retried, because a second fsync can succeed although the data is lost. Only a
+    /// shortage is left to a restart, because local file systems report it at the write, before the fsync.
     pub(crate) fn sync(&mut self) -> Outcome<()> {
         if self.files.synced != self.files.applied {
             self.check_position("apply")?;
-            self.machine.sync().map_err(failed("sync"))?;
+            if let Err(error) = self.machine.sync() {
+                let is_shortage = Shortage::of(&error).is_some();
+                let why = failed("sync")(error);
+                if !is_shortage {
+                    (self.record_failed_sync)(&why);
+                }
+                return Err(why);
+            }
             self.files.synced = self.files.applied;
         }
         Ok(())

@@ -51,9 +51,10 @@ use std::fmt;
 /// An error or a panic stops this node, which resumes at the same command after a restart. So return an error
 /// only for a failure of this node, such as an I/O error. A command that is invalid would stop every node:
 /// refuse it in its [`Reply`](DiskMachine::Reply) instead. If a bug does that anyway, the error says how to
-/// skip the command with `DEVTS_SKIP`. It does not after a lack of file descriptors, memory or space, so pass
-/// on the operating system's error if your engine has it. Errors of [`snapshot`](DiskMachine::snapshot) and
-/// [`snapshot_to_compare`](DiskMachine::snapshot_to_compare) have other effects, as described there.
+/// skip the command with `DEVTS_SKIP`. It does not if file descriptors, memory or space have run out, so
+/// pass on the operating system's error if your engine has it. Errors of [`sync`](DiskMachine::sync),
+/// [`snapshot`](DiskMachine::snapshot) and [`snapshot_to_compare`](DiskMachine::snapshot_to_compare) have
+/// other effects, as described there.
 ///
 /// If `apply` or `install` fails with an [`io::Error`](std::io::Error) that means a
 /// [full disk](devts::rt::is_full), the node keeps running and retries. Convert your engine's own error for
@@ -120,7 +121,8 @@ pub trait DiskMachine: Send + 'static {
     /// It also calls this at other moments, such as a start or a stop.
     ///
     /// An error stops the node even on a full disk, because a second fsync can succeed although the data is
-    /// lost.
+    /// lost. Unless space, memory or file descriptors have run out, the node then also refuses to start with
+    /// these files, and its error names the remedy.
     fn sync(&mut self) -> Result;
 
     /// Pins the current state, for a follower or a backup. Typically this starts a read transaction.

@@ -10,6 +10,7 @@ use crate::server::common::Directory;
 use crate::server::context::{Callback, Cx};
 use crate::server::life_cycle::epoch::Turn;
 use crate::server::life_cycle::loading::{LOADING, WAITING_FOR_LOCK, watch_loading};
+use crate::server::life_cycle::marks::Mark;
 use crate::server::life_cycle::phase::Fault;
 use crate::server::persistence::polled::Polled;
 use crate::storage::activity::Activity;
@@ -108,6 +109,20 @@ fn operate<T>(
     })
 }
 
+fn failed_sync_marker(directory: &Directory, cx: &Cx) -> impl Fn(&str) + Send + use<> {
+    let disk = directory.disk.clone();
+    let node = cx.handle();
+    move |why| {
+        if let Err(error) = Mark::FailedSync.set(&*disk, why) {
+            let text = format!(
+                "cannot record that `sync` has failed: {error}. Move the files of the state machine away or \
+                 reboot the host before you restart this node, because the page cache can hide their damage"
+            );
+            log_line(&node, Level::Error, LOG_TARGET, text);
+        }
+    }
+}
+
 impl Worker {
     /// Locks the machine, and reads the position of its files. Measures them if they contain no command.
     pub(in crate::server) async fn open(
@@ -132,7 +147,9 @@ impl Worker {
         let temporary = directory.temporary.clone();
         let progress = activity.clone();
         let disk = directory.disk.clone();
+        let mark = failed_sync_marker(directory, cx);
         let resume = move |engine: &mut Engine| {
+            engine.on_failed_sync(mark);
             temporary.sweep(&[Purpose::Image]); // the machine may need the space
             engine.resume(lock)?;
             (engine.files().applied.index == 0)

@@ -14,6 +14,9 @@ pub(in crate::server) enum Mark {
     Diverged,
     /// Another node was running with the same disk. This one would take its place at its next restart.
     Copy,
+    /// The `sync` of a disk machine has failed. The operating system then keeps the lost pages in its cache
+    /// as clean ones, so the files look whole to the next process, and its `sync` succeeds.
+    FailedSync,
 }
 
 impl Mark {
@@ -21,6 +24,7 @@ impl Mark {
         match self {
             Mark::Diverged => "diverged",
             Mark::Copy => "copy-of-another-node",
+            Mark::FailedSync => "failed-sync",
         }
     }
 
@@ -56,6 +60,10 @@ impl Mark {
             ),
             Mark::Copy => format!(
                 "it has met another node with its disk. If this is the original, stop that node and delete {path}"
+            ),
+            Mark::FailedSync => format!(
+                "its storage engine could not persist its files, and the page cache can hide the damage. If the \
+                 other replicas have a quorum, move those files away. Otherwise reboot the host, and delete {path}"
             ),
         };
         let why = String::from_utf8_lossy(&why);

@@ -19,7 +19,7 @@ pub(super) mod epoch;
 pub(crate) mod founding;
 pub(super) mod known;
 pub(super) mod loading;
-mod marks;
+pub(super) mod marks;
 pub(super) mod notes;
 mod open;
 pub(super) mod phase;

@@ -144,8 +144,7 @@ impl Opener {
         let notes = Notes::load(&**disk, me)?;
         notes.iter().for_each(|notes| self.triage.skips.remember(&notes.skipped));
         self.triage.trace.start(if stored.is_some() { last_index } else { u64::MAX }); // a backup has no log
-        let diverged = Mark::Diverged.check(&self.directory, stored.is_some() && !self.has_new_files)?;
-        let refusal = diverged.or(Mark::Copy.check(&self.directory, stored.is_some())?);
+        let refusal = self.check_marks(stored.is_some())?;
         let (sample, is_replay_unchecked) = self.sample_to_reproduce(stored.as_ref(), me)?;
         let contents = match (refusal, stored, archive.zip(name)) {
             (Some(why), ..) => Err(why),
@@ -176,6 +175,14 @@ impl Opener {
             notes,
             found_backup,
         })
+    }
+
+    /// Returns why a mark forbids this start, if one does.
+    fn check_marks(&self, has_log: bool) -> Result<Option<String>, DataError> {
+        let has_state = has_log && !self.has_new_files;
+        let diverged = Mark::Diverged.check(&self.directory, has_state)?;
+        let failed_sync = Mark::FailedSync.check(&self.directory, has_state)?;
+        Ok(diverged.or(failed_sync).or(Mark::Copy.check(&self.directory, has_log)?))
     }
 
     /// Returns the stored sample if a replay leads to it. Also returns whether there is one that this binary

@@ -1,9 +1,10 @@
 //! Errors and panics of a disk machine.
 
-use super::{Instance, leader};
+use super::{Instance, UNTIL_SYNCED, leader};
 use devts::{Error, Result};
-use devts_fixtures::disks::power_cycle;
+use devts_fixtures::disks::{directory, power_cycle};
 use devts_fixtures::store::hosts::with_hosts;
+use devts_fixtures::store::ledger;
 use devts_fixtures::{SECOND, logs};
 use devts_store::StoreError;
 use std::io::{self, ErrorKind};
@@ -11,7 +12,8 @@ use std::io::{self, ErrorKind};
 #[test]
 fn failure_of_a_disk_machine_stops_only_its_node() {
     let error: fn() -> Result = || Err(Error::msg("bad sector"));
-    for (method, hook) in [("apply", error), ("sync", error), ("apply", || panic!("bad sector"))] {
+    let shortage = || Err(io::Error::new(ErrorKind::OutOfMemory, "bad sector").into());
+    for (method, hook) in [("apply", error), ("sync", shortage), ("apply", || panic!("bad sector"))] {
         with_hosts(1, async |world, hosts| {
             let nodes = Instance::start_all(&hosts[..3]).await?;
             let broken = leader(world, &nodes).await;
@@ -22,6 +24,28 @@ fn failure_of_a_disk_machine_stops_only_its_node() {
             other.fill(1).await?;
             let restarted = Instance::start(&power_cycle(world, &hosts[broken])).await?;
             assert_eq!(restarted.read().await?.len(), 2);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn files_whose_sync_has_failed_are_not_trusted_after_a_restart() {
+    for (place, file) in [("engine", ledger::FILE), ("store", "failed-sync")] {
+        with_hosts(1, async |world, hosts| {
+            let nodes = Instance::start_all(&hosts[..3]).await?;
+            nodes[1].fill(1).await?;
+            world.sleep(UNTIL_SYNCED).await;
+            nodes[0].before("sync", || Err(Error::msg("bad sector")));
+            nodes[1].fill(1).await?;
+            nodes[0].assert_fails_with("bad sector").await;
+
+            let host = power_cycle(world, &hosts[0]);
+            let refusal = Instance::start(&host).await.err().expect("the start is refused").to_string();
+            assert!(refusal.contains("failed-sync") && refusal.contains("bad sector"), "{refusal}");
+
+            directory(&host, place).remove(file)?; // the two ways on that the error names
+            assert_eq!(Instance::start(&host).await?.read().await?.len(), 2);
             Ok(())
         });
     }
