@@ -58,10 +58,6 @@ impl Census {
         matches!(self.nodes.get(&node), Some(Presence::Running(_)))
     }
 
-    fn has_expected_majority(&self) -> bool {
-        self.nodes.keys().filter(|node| self.is_running(**node)).count() > self.expected / 2
-    }
-
     /// Returns when a node went missing, or `None` if it is running.
     fn missing_since(&self, node: NodeId) -> Option<Instant> {
         match self.nodes.get(&node) {
@@ -95,6 +91,12 @@ impl Roster {
         self.len() - self.missing(census).len() >= self.quorum()
     }
 
+    /// New nodes do not count, because any number of them can start on the minority side.
+    fn has_expected_majority(&self, census: &Census) -> bool {
+        let known = self.members.iter().chain(&self.former);
+        known.filter(|node| census.is_running(**node)).count() > census.expected / 2
+    }
+
     /// Notes that this node stops gracefully, while it has a majority.
     pub(crate) fn suspend(&mut self) {
         self.is_maintained = false;
@@ -106,7 +108,7 @@ impl Roster {
         next.remove_if(|node| census.nodes.get(&node) == Some(&Presence::Left));
         // After a stop of the whole cluster, no member knows who has left. As at the first start, a majority
         // of the expected nodes is then enough.
-        if !next.has_quorum(census) && !self.is_maintained && census.has_expected_majority() {
+        if !next.has_quorum(census) && !self.is_maintained && next.has_expected_majority(census) {
             next.remove_if(|node| !census.nodes.contains_key(&node));
         }
         if !next.has_quorum(census) && census.may_start_alone {

@@ -82,6 +82,7 @@ fn suspended_roster_yields_only_unknown_members_and_only_to_a_majority_of_the_ex
     assert_eq!(members(&revise(roster.clone(), &census("rr---", 3))), [1, 2]);
     assert_eq!(roster.revised(&census("rrfff", 3), Duration::ZERO), None);
     assert_eq!(roster.revised(&census("r----", 3), Duration::ZERO), None);
+    assert_eq!(roster.revised(&census("r----r", 3), Duration::ZERO), None, "a new node does not count");
 }
 
 #[test]

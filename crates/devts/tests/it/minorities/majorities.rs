@@ -86,6 +86,19 @@ fn survivor_of_a_lost_majority_continues_as_its_error_says() {
 }
 
 #[test]
+fn node_that_founds_its_kind_again_serves_alone() {
+    with_world(1, async |world| {
+        let replicas = Replicas::start(world, 3, 3).await;
+        (0..3).for_each(|node| replicas.power_off(node));
+        replicas.wait(20).await;
+        replicas.settings.with(|settings| settings.bootstrap = true);
+        replicas.cluster.start(3).unwrap();
+        replicas.wait(30).await;
+        replicas.assert_only_serving(&[3], 30).await;
+    });
+}
+
+#[test]
 fn only_one_side_serves_if_more_nodes_run_than_are_expected() {
     with_world(1, async |world| {
         let replicas = Replicas::start(world, 5, 3).await;
@@ -128,13 +141,15 @@ fn majority_of_the_expected_nodes_serves_after_all_have_stopped_gracefully() {
 }
 
 #[test]
-fn node_that_has_stopped_gracefully_does_not_serve_after_a_start_on_the_minority_side() {
+fn node_that_has_stopped_gracefully_does_not_serve_on_the_minority_side_even_beside_a_new_one() {
     with_world(1, async |world| {
         let replicas = Replicas::start(world, 3, 3).await;
         replicas.stop(2).await;
         replicas.cut_off(&[0, 1]);
         world.sleep(2 * FORGET_AFTER).await;
         replicas.cluster.start(2).unwrap();
+        replicas.assert_only_serving(&[0, 1], 60).await;
+        replicas.cluster.start(3).unwrap();
         replicas.assert_only_serving(&[0, 1], 60).await;
     });
 }
