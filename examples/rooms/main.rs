@@ -41,7 +41,7 @@ fn main() -> Result {
     devts::block_on(async {
         let process = Process::from_env()?.with_runtime(devts_example_runtime::announced()?);
         let address = std::env::var("HTTP_ADDRESS").unwrap_or_else(|_| "127.0.0.1:8081".into());
-        let server = Server::bind(Tokio::current()?, &address).await?;
+        let server = Server::bind(Tokio::current()?, &address).await?.max_body(1 << 10);
         let address = server.address();
 
         let services = Services::start(&process).await?;

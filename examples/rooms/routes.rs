@@ -3,7 +3,7 @@
 use crate::App;
 use crate::house::{Command, Refusal, Update};
 use crate::relay::stream_of;
-use axum::extract::{DefaultBodyLimit, Path, State};
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Html;
 use axum::routing::{get, put};
@@ -27,7 +27,6 @@ pub(crate) fn router(app: App, page_token: &str) -> Router {
         .route("/rooms/{room}", put(open).get(show))
         .route("/rooms/{room}/bids/{id}", put(bid))
         .route("/rooms/{room}/events", get(events))
-        .layer(DefaultBodyLimit::max(1 << 10))
         .route("/ready", get(async |State(app): State<App>| app.process.can_serve().map_err(unavailable)))
         .nest_service("/cluster", page.token(page_token).router())
         .with_state(app)

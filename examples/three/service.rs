@@ -39,7 +39,7 @@ struct App {
 /// Runs the instance until the process is asked to stop, or until the server or a node fails.
 pub(crate) async fn run(process: &Process, settings: Settings) -> Result {
     // Bind before joining, so that a port conflict does not disturb the cluster.
-    let server = Server::bind(Tokio::current()?, settings.address).await?;
+    let server = Server::bind(Tokio::current()?, settings.address).await?.max_body(4 << 10);
 
     // Serve at once, so that visitors and probes learn that the instance is waiting for its peers.
     let (sender, started) = watch::channel(None);

@@ -9,7 +9,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A message of up to this size needs no reservation, so large ones never keep it from being served.
 pub const SMALL_BYTES: usize = 64 << 10;
-/// The largest request that [`Budget::receive`] accepts.
+/// The default limit of a request.
 pub const MAX_REQUEST_BYTES: usize = 16 << 20;
 const BUDGET_BYTES: usize = 128 << 20;
 
@@ -26,7 +26,7 @@ pub struct Reservation(Option<OwnedSemaphorePermit>);
 
 /// Why a request was not received.
 pub enum Refusal<E> {
-    /// It exceeds [`MAX_REQUEST_BYTES`].
+    /// It exceeds the limit.
     TooLarge,
     /// Other requests have used up the budget.
     Exhausted,
@@ -40,10 +40,12 @@ impl Budget {
         Budget { name, free: Arc::new(Semaphore::new(BUDGET_BYTES)), refused: Tally::default() }
     }
 
-    /// Reads a whole request. Only the bytes that have arrived count, whatever length the client announces.
+    /// Reads a whole request of up to `limit` bytes. Only the bytes that have arrived count, whatever length
+    /// the client announces.
     pub async fn receive<E>(
         &self,
         chunks: impl Stream<Item = Result<Bytes, E>>,
+        limit: usize,
     ) -> Result<(Bytes, Reservation), Refusal<E>> {
         let mut chunks = pin!(chunks);
         let mut length = 0;
@@ -51,7 +53,7 @@ impl Budget {
         while let Some(chunk) = chunks.next().await {
             let chunk = chunk.map_err(Refusal::Failed)?;
             length += chunk.len();
-            if length > MAX_REQUEST_BYTES {
+            if length > limit {
                 return Err(Refusal::TooLarge);
             }
             // The rest of a refused request is read and discarded, because a client that is disconnected

@@ -5,7 +5,7 @@ use super::http::{HttpError, check_origin};
 use super::jobs::{self, Mail};
 use super::{App, Settings, live};
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, State};
+use axum::extract::State;
 use axum::http::header::CACHE_CONTROL;
 use axum::middleware::from_fn_with_state;
 use axum::response::IntoResponse;
@@ -43,7 +43,6 @@ pub(super) fn router(app: App) -> Router {
         .route("/mails", post(queue_mails))
         .route("/live", get(live::open))
         .layer(sessions)
-        .layer(DefaultBodyLimit::max(4 << 10))
         .layer(from_fn_with_state(app.settings.clone(), check_origin))
         .nest_service("/cluster", page.router())
         .with_state(app)

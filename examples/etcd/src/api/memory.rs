@@ -5,7 +5,7 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
-use devts_example_server::budget::{Budget, Refusal};
+use devts_example_server::budget::{Budget, MAX_REQUEST_BYTES, Refusal};
 use devts_example_server::connections::REQUEST_TIMEOUT;
 use devts_store::StoreError;
 use http_body_util::{BodyExt, Full};
@@ -38,7 +38,8 @@ async fn handle(budgets: &Budgets, request: Request, next: Next) -> Result<Respo
         Ok(chunk) => chunk.map_err(|error| Status::from_error(error.into())),
         Err(_) => Err(Status::deadline_exceeded("the rest of the request has not arrived")),
     });
-    let (body, _reservation) = budgets.requests.receive(chunks).await.map_err(|refusal| match refusal {
+    let received = budgets.requests.receive(chunks, MAX_REQUEST_BYTES).await;
+    let (body, _reservation) = received.map_err(|refusal| match refusal {
         Refusal::TooLarge => Status::invalid_argument("etcdserver: request is too large"),
         Refusal::Exhausted => refused(StoreError::Busy),
         Refusal::Failed(status) => status,

@@ -1,6 +1,6 @@
 //! Bounds the memory of requests and responses, and the time for which a request can stay incomplete.
 
-use crate::budget::{Budget, MAX_REQUEST_BYTES, Refusal, SMALL_BYTES};
+use crate::budget::{Budget, Refusal, SMALL_BYTES};
 use crate::connections::{Phase, Slot};
 use axum::Router;
 use axum::body::{Body, Bytes, HttpBody, to_bytes};
@@ -18,16 +18,19 @@ type HttpResult = Result<Response, (StatusCode, String)>;
 struct Budgets {
     requests: Budget,
     responses: Budget,
+    max_body: usize,
 }
 
-pub(super) fn within_budgets(routes: Router) -> Router {
-    let budgets = Budgets { requests: Budget::new("requests"), responses: Budget::new("responses") };
+pub(super) fn within_budgets(routes: Router, max_body: usize) -> Router {
+    let budgets =
+        Budgets { requests: Budget::new("requests"), responses: Budget::new("responses"), max_body };
     routes.layer(from_fn_with_state(Arc::new(budgets), handle))
 }
 
 async fn handle(State(budgets): State<Arc<Budgets>>, request: Request, next: Next) -> HttpResult {
     let (head, body) = request.into_parts();
-    let (body, _reservation) = budgets.requests.receive(body.into_data_stream()).await.map_err(explain)?;
+    let received = budgets.requests.receive(body.into_data_stream(), budgets.max_body).await;
+    let (body, _reservation) = received.map_err(|refusal| explain(refusal, budgets.max_body))?;
     let response = next.run(Request::from_parts(head, body.into())).await;
     // A body without a size is a stream, which produces only as much as the client reads.
     if response.body().size_hint().exact().is_none_or(|size| size <= SMALL_BYTES as u64) {
@@ -44,10 +47,10 @@ async fn handle(State(budgets): State<Arc<Budgets>>, request: Request, next: Nex
     Ok(Response::from_parts(head, Body::from(body)))
 }
 
-fn explain(refusal: Refusal<axum::Error>) -> (StatusCode, String) {
+fn explain(refusal: Refusal<axum::Error>, max_body: usize) -> (StatusCode, String) {
     match refusal {
         Refusal::TooLarge => {
-            (StatusCode::PAYLOAD_TOO_LARGE, format!("the body is longer than {MAX_REQUEST_BYTES} bytes\n"))
+            (StatusCode::PAYLOAD_TOO_LARGE, format!("the body is longer than {max_body} bytes\n"))
         }
         Refusal::Exhausted => {
             let text =

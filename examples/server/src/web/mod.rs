@@ -5,7 +5,7 @@
 mod bodies;
 mod stream;
 
-use crate::budget::SMALL_BYTES;
+use crate::budget::{MAX_REQUEST_BYTES, SMALL_BYTES};
 use crate::connections::{Connections, Phase, Slot};
 use axum::Router;
 use axum::body::Body;
@@ -31,6 +31,7 @@ use tower_service::Service;
 pub struct Server {
     runtime: Arc<dyn Runtime>,
     listener: Box<dyn Listener>,
+    max_body: usize,
 }
 
 impl Server {
@@ -43,7 +44,13 @@ impl Server {
         };
         let failed = |error| devts::Error::msg(format!("cannot listen on {address}: {error}"));
         let listener = listener.await.map_err(failed)?;
-        Ok(Server { runtime: Arc::new(runtime), listener })
+        Ok(Server { runtime: Arc::new(runtime), listener, max_body: MAX_REQUEST_BYTES })
+    }
+
+    /// Sets the size of the largest request body. [`serve`](Server::serve) holds a body in memory before the
+    /// limit of its route applies.
+    pub fn max_body(self, bytes: usize) -> Server {
+        Server { max_body: bytes, ..self }
     }
 
     /// Returns the address on which the server listens.
@@ -57,7 +64,8 @@ impl Server {
     /// an extension, where the rate limits look for it.
     pub async fn serve(self, routes: Router, shutdown: impl Future<Output = ()>) {
         let connections = Connections::new(self.runtime.clone());
-        self.run(connections, bodies::within_budgets(routes), shutdown).await;
+        let routes = bodies::within_budgets(routes, self.max_body);
+        self.run(connections, routes, shutdown).await;
     }
 
     /// Like [`serve`](Server::serve), for handlers that stream each large body to or from a file.

@@ -207,6 +207,18 @@ fn rooms_withstands_idle_clients() {
 
 #[test]
 #[ignore = "slow"]
+fn body_beyond_the_limit_of_a_server_is_refused_before_it_is_complete() {
+    let server = Server::start(program("rooms"), &[], Request::new("GET /ready"));
+    let request = Request::new("PUT /rooms/tea").body(vec![b'x'; VALUE_BYTES]).encode();
+    let mut stream = server.connect();
+    stream.write_all(&request[..2000]).unwrap();
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).unwrap();
+    assert_eq!(&status, b"HTTP/1.1 413");
+}
+
+#[test]
+#[ignore = "slow"]
 fn silent_and_stalled_connections_are_closed_below_the_limit_too() {
     let server = Server::start(binary("devts-redb").unwrap(), &[], Request::new("PUT /keys/small"));
     let mut idle = Connection::open(server.port).unwrap();
