@@ -1,4 +1,4 @@
-//! Recognizes a failure that a lack of resources has caused.
+//! Recognizes a failure that exhausted resources have caused.
 //!
 //! Such a failure can hit all nodes at the same command, because they have the same limits and the same load.
 //! The command is valid all the same, and skipping it would lose a write.

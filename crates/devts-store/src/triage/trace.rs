@@ -95,7 +95,7 @@ impl Trace {
     }
 
     pub(super) fn during_command<T>(&self, id: u64, index: u64, apply: impl FnOnce() -> T) -> T {
-        // The file stays open, because a mark that remained for lack of descriptors would blame the command.
+        // The file stays open, because a mark that could not be removed would blame the command.
         let file = self.open();
         self.write(file.as_deref(), Mark { until: index, id });
         let outcome = apply();

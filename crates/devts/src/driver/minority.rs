@@ -20,7 +20,7 @@ pub(super) struct Minority {
     pub(super) needs_review: bool,
 }
 
-/// A node's lack of a majority.
+/// How far a node is from a majority.
 struct Shortfall {
     members: usize,
     expected: usize,

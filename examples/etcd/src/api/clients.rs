@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tonic::transport::server::Connected;
 
-/// The size of the greeting with which a client starts HTTP/2.
+/// The size of the preface with which a client starts HTTP/2.
 const PREFACE_BYTES: usize = 24;
 
 pub(super) fn accept(listener: TcpListener) -> devts::Result<impl Stream<Item = io::Result<Client>>> {

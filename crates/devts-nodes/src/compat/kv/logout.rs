@@ -2,16 +2,9 @@
 //! of 0.1.1 or 0.1.2 had not received.
 
 use super::redact::plain_session_id;
-
-/// The length of the hash of a session id, in hex.
-const HASH_LEN: usize = 32;
+use crate::kv::map::reserved::is_hashed_session_key;
 
 /// Returns whether the session store uses keys of this form for its sessions.
 pub(crate) fn is_session_key(key: &str) -> bool {
     is_hashed_session_key(key) || plain_session_id(key).is_some()
-}
-
-#[inline]
-pub(crate) fn is_hashed_session_key(key: &str) -> bool {
-    key.strip_prefix("session/~").is_some_and(|hash| hash.len() == HASH_LEN)
 }
