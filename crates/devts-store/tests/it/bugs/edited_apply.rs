@@ -1,5 +1,6 @@
 //! A restart with a binary whose `apply` differs from that of the previous one.
 
+use bytes::Bytes;
 use devts::sim::{self, Fault, World};
 use devts::{Process, Result, Runtime};
 use devts_fixtures::disks::{directory, permit_another_cluster, power_cycle, set_sync_time, wipe};
@@ -8,7 +9,9 @@ use devts_fixtures::{SECOND, logs};
 use devts_harness::Child;
 use devts_nodes::backup::Backups;
 use devts_store::{At, Machine, Store, StoreHandle};
+use futures_util::future::join;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 const DIFFERS: &str = "gives another state than this node had";
 
@@ -42,6 +45,21 @@ impl Machine for BankWithLoans {
 
     fn apply(&mut self, amount: u64, _: &mut At) {
         self.balance += amount - 1;
+    }
+}
+
+/// A bank that also keeps the receipt of each deposit.
+#[derive(Default, Serialize, Deserialize)]
+struct BankWithReceipts<const FEE: u64>(Bank<FEE>, Vec<Bytes>);
+
+impl<const FEE: u64> Machine for BankWithReceipts<FEE> {
+    const NAME: &'static str = "bank";
+    type Command = (u64, Bytes);
+    type Reply = ();
+
+    fn apply(&mut self, (amount, receipt): (u64, Bytes), at: &mut At) {
+        self.0.apply(amount, at);
+        self.1.push(receipt);
     }
 }
 
@@ -187,6 +205,46 @@ fn backup_keeps_the_state_for_another_binary() {
         assert_eq!(balance(&bank).await?, 990);
         Ok(())
     });
+}
+
+#[test]
+#[ignore = "slow"]
+fn backup_of_a_state_that_no_turn_encodes_keeps_it_for_another_binary() {
+    with_hosts(10, async |world, hosts| {
+        let bank = start_alone::<BankWithReceipts<1>>(&hosts[0]).await?;
+        for receipt_len in [[1_000_000; 50], [0; 50]].concat() {
+            bank.apply((100, vec![0; receipt_len].into())).await?;
+        }
+        let backup = Backups::new(bank.node()).take().await?;
+        let host = power_cycle(world, &hosts[0]);
+        wipe(&host, "store");
+        permit_another_cluster(&host);
+        let bank = start_alone::<BankWithReceipts<5>>(&host).await?;
+        Backups::new(bank.node()).restore(&backup).await?;
+        assert_eq!(bank.read(|bank| bank.0.balance).await?, 9900);
+        Ok(())
+    });
+}
+
+#[test]
+fn write_that_fails_during_a_stop_loses_no_acknowledged_command() {
+    for delay in (0..300).step_by(20) {
+        with_hosts(11, async |world, hosts| {
+            let bank = start_alone(&hosts[0]).await?;
+            deposit(&bank).await?;
+            set_sync_time(&hosts[0], 100);
+            let stop = async {
+                world.sleep(Duration::from_millis(delay)).await;
+                hosts[0].disk().fail_next_sync();
+                bank.node().stop().await
+            };
+            let (last, _) = join(bank.apply(100).into_future(), stop).await;
+            let bank = start_alone::<Bank<1>>(&power_cycle(world, &hosts[0])).await?;
+            let balance = balance(&bank).await?;
+            assert!(balance == 1089 || (balance == 990 && last.is_err()), "{delay} ms: {balance}, {last:?}");
+            Ok(())
+        });
+    }
 }
 
 #[test]
