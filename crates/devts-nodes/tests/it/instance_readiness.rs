@@ -34,11 +34,16 @@ async fn view_page(services: &Services, id: Id) -> Result<Option<String>> {
     Ok(user)
 }
 
-/// Writes `megabytes` of values and then a session, which is therefore the last to be replicated.
-async fn write_backlog(services: &Services, prefix: &str, megabytes: usize) -> Result<Id> {
+async fn write_values(services: &Services, prefix: &str, megabytes: usize) -> Result {
     for number in 0..10 * megabytes {
         services.kv().put(format!("{prefix}/{number}"), vec![7; MEGABYTE / 10]).await?;
     }
+    Ok(())
+}
+
+/// Writes `megabytes` of values and then a session, which is therefore the last to be replicated.
+async fn write_backlog(services: &Services, prefix: &str, megabytes: usize) -> Result<Id> {
+    write_values(services, prefix, megabytes).await?;
     log_in(services).await
 }
 
@@ -135,7 +140,7 @@ fn smaller_side_of_a_partition_is_ready_only_after_it_has_caught_up() {
             let returning = instances.services(minority[0]).await?;
             instances.cut_off(minority).await?;
             let id = write_backlog(&instances.services(majority[0]).await?, "majority", 6).await?;
-            write_backlog(&returning, "minority", minority_megabytes).await?;
+            write_values(&returning, "minority", minority_megabytes).await?;
             assert!(instances.not_ready(minority[0]).is_some(), "the store has no quorum");
             instances.reconnect(minority, 4 * MEGABYTE)?;
             let deadline = instances.world.now() + 60 * SECOND;
@@ -196,7 +201,8 @@ fn instance_that_was_paused_is_not_ready_until_it_has_caught_up() {
 #[ignore = "slow"]
 fn session_is_not_reported_missing_while_the_instance_is_behind() {
     for (bytes_per_second, arrives_in_time) in [(5 * MEGABYTE, true), (MEGABYTE / 5, false)] {
-        Instances::run(1, 3, async |instances| {
+        // The smaller side of an uneven split refuses all sessions instead.
+        Instances::run(1, 2, async |instances| {
             let returning = instances.services(0).await?;
             instances.cut_off(&[0]).await?;
             let id = write_backlog(&instances.services(1).await?, "backlog", 3).await?;
@@ -216,6 +222,22 @@ fn session_is_not_reported_missing_while_the_instance_is_behind() {
             Ok(())
         });
     }
+}
+
+#[test]
+fn survivors_of_a_killed_majority_keep_serving_sessions() {
+    Instances::run(1, 5, async |instances| {
+        let survivor = instances.services(0).await?;
+        let id = log_in(&survivor).await?;
+        // A tunnel through the other survivor then fails after the direct dial has been refused.
+        instances.cluster.apply(&slow_link(machines(&[0]), machines(&[1]), 20 * MILLISECOND, None))?;
+        instances.kill(2..5)?;
+        for _ in 0..200 {
+            assert_eq!(view_page(&survivor, id).await?.as_deref(), Some("Ada"));
+            instances.world.sleep(SECOND / 10).await;
+        }
+        Ok(())
+    });
 }
 
 #[test]

@@ -312,9 +312,10 @@ fn new_logins_survive_if_all_other_sessions_are_in_use() {
 #[test]
 #[ignore = "slow"]
 fn sessions_return_to_their_capacity_after_a_partition_and_a_restart() {
-    Small::run(3, async |small| {
+    // Only an even split leaves both sides with sessions.
+    Small::run(2, async |small| {
         let regulars = small.regulars(5).await?;
-        small.cluster.apply(&Fault::isolate(MachineId(0), 3))?;
+        small.cluster.apply(&Fault::isolate(MachineId(0), 2))?;
         small.crawl(3 * SESSIONS, "token").await?;
         small.cluster.apply(&Fault::Heal)?;
         small.world.sleep(20 * SECOND).await;

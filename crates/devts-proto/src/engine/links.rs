@@ -97,6 +97,8 @@ impl Engine {
                 }
                 self.join.on_seed_link_closed(&mut self.env, seed, why);
             }
+            // A tunnel that fails says nothing about whether the member's host refuses connections.
+            Some(DialPurpose::Member(_)) if link.relayed => {}
             Some(DialPurpose::Member(node)) => self.member_dial_failed(node, why),
             Some(DialPurpose::NewerDuplicate(address)) => {
                 duplicate_id::yield_to_newer(&mut self.env, address)
