@@ -57,7 +57,7 @@ fn add_nodes(sim: &mut Sim<Node>, testbed: Arc<Testbed>) -> Run {
         testbed.hosts[place.node()].with(Host::end_process);
         let disk = place.runtime().disk("raft".as_ref()).expect("simulated disks always open");
         let mut store = Store::on(disk).disk_machine(Checked::new(&testbed, place.node()));
-        store.server().sync_often();
+        store.server().put_under_test();
         devts::join(place.seeds(), store).expect(NODES)
     })
 }

@@ -90,9 +90,9 @@ impl Server {
         self.common.host = Host::on_disk(machine, self.common.machine_type);
     }
 
-    /// Makes the store sync its disk machine as often as the test kit needs.
+    /// Makes the store sync its disk machine as often as the test kit needs, and restart after its faults.
     #[cfg(feature = "sim")]
-    pub(crate) fn sync_often(&mut self) {
+    pub(crate) fn put_under_test(&mut self) {
         self.common.host.worker().is_under_test = true;
     }
 

@@ -147,9 +147,12 @@ impl Worker {
         let temporary = directory.temporary.clone();
         let progress = activity.clone();
         let disk = directory.disk.clone();
-        let mark = failed_sync_marker(directory, cx);
+        // The test kit fails a `sync` only with a power loss, which leaves nothing in the page cache.
+        let marker = (!self.is_under_test).then(|| failed_sync_marker(directory, cx));
         let resume = move |engine: &mut Engine| {
-            engine.on_failed_sync(mark);
+            if let Some(marker) = marker {
+                engine.on_failed_sync(marker);
+            }
             temporary.sweep(&[Purpose::Image]); // the machine may need the space
             engine.resume(lock)?;
             (engine.files().applied.index == 0)
