@@ -37,5 +37,7 @@ pub(super) fn routes() -> Router<Page> {
 async fn list(State(page): State<Page>) -> Result<Json<Vec<StreamStats>>, HttpError> {
     let streams =
         page.streams.ok_or_else(|| HttpError(StatusCode::NOT_FOUND, "this page shows no streams".into()))?;
+    // The list is a local read, which an instance without a quorum would present as current.
+    streams.store().barrier().await.map_err(unavailable)?;
     Ok(Json(streams.list(None).await.map_err(unavailable)?))
 }
