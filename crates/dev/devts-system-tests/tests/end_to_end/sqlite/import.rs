@@ -16,7 +16,8 @@ fn sqlite_file_on_one_instance_is_imported() {
 
     (0..2).for_each(|index| cluster.start(index));
     let [first, second, _] = cluster.clients;
-    cluster.wait_for("the first two instances", || first.get("/").is_ok() && second.get("/").is_ok());
+    cluster
+        .wait_for("the first two instances", || first.get_page("/").is_ok() && second.get_page("/").is_ok());
     cluster.start(2);
     cluster.wait_until_ready();
     first.execute("INSERT INTO t VALUES ('cake')");
