@@ -86,7 +86,7 @@ impl DiskMachine for Sqlite {
     }
 
     fn sync(&mut self) -> Result {
-        ignore_if_full(self.checkpoints.finish())?;
+        ignore_if_full(self.checkpoints.finish()).map_err(name_shortage)?;
         self.files.remove_leftovers()?;
         // A checkpoint is not enough, because it stops at the oldest reader. SQLite holds no lock on this
         // file, so a second descriptor is harmless.
@@ -103,7 +103,7 @@ impl DiskMachine for Sqlite {
         connection.busy_timeout(Duration::from_millis(50))?;
         let checkpoint = connection.pragma_update(None, "wal_checkpoint", "RESTART");
         connection.busy_timeout(Duration::from_secs(5))?;
-        ignore_if_full(checkpoint.map_err(Error::from))
+        ignore_if_full(checkpoint.map_err(Error::from)).map_err(name_shortage)
     }
 
     fn snapshot(&mut self) -> Result<Snapshot> {

@@ -101,6 +101,9 @@ pub(crate) struct Engine {
     /// The indexes of the last batch that did not fit on the disk. Its commands are retried one at a time,
     /// which takes less space, and shows which of them does not fit.
     isolated: Range<u64>,
+    /// Whether a batch has not fitted on the disk since the last sync. Some engines, such as redb, then fail
+    /// all further writes without naming the cause.
+    was_full: bool,
     /// Keeps the next process from trusting the files, after `sync` has failed for this reason.
     record_failed_sync: Box<dyn Fn(&str) + Send>,
 }
@@ -113,6 +116,7 @@ impl Engine {
             lock: None,
             has_records: false,
             isolated: 0..0,
+            was_full: false,
             record_failed_sync: Box::new(|_| {}),
         }
     }
@@ -211,6 +215,7 @@ impl Engine {
         let replies = match batch.traced(triage, apply) {
             Ok(Ok(replies)) => replies,
             Ok(Err(error)) if is_disk_full(&error) => {
+                self.was_full = true;
                 let Postponed(why) = self.postpone(failed("apply")(error))?;
                 if !is_isolated {
                     self.isolated = self.files.applied.index..batch.position.index + 1;
@@ -247,21 +252,25 @@ impl Engine {
     }
 
     /// A failure is never retried, because a second fsync can succeed although the data is lost. Only a
-    /// shortage is left to a restart, because local file systems report it at the write, before the fsync.
+    /// shortage is left to a restart, because most file systems report it at the write, before the fsync.
     pub(crate) fn sync(&mut self) -> Outcome<()> {
-        if self.files.synced != self.files.applied {
-            self.check_position("apply")?;
-            if let Err(error) = self.machine.sync() {
-                let is_shortage = Shortage::of(&error).is_some();
-                let why = failed("sync")(error);
-                if !is_shortage {
-                    (self.record_failed_sync)(&why);
-                }
-                return Err(why);
-            }
-            self.files.synced = self.files.applied;
+        if self.files.synced == self.files.applied {
+            return Ok(());
         }
-        Ok(())
+        self.check_position("apply")?;
+        let (shortage, why) = match catch(|| self.machine.sync()) {
+            Ok(Ok(())) => {
+                self.files.synced = self.files.applied;
+                self.was_full = false;
+                return Ok(());
+            }
+            Ok(Err(error)) => (Shortage::of(&error), failed("sync")(error)),
+            Err(message) => (Shortage::quoted_in(&message), panicked(&message)),
+        };
+        if shortage.is_none() && !self.was_full {
+            (self.record_failed_sync)(&why);
+        }
+        Err(why)
     }
 
     pub(crate) fn reusable_bytes(&mut self) -> Outcome<u64> {

@@ -68,7 +68,8 @@ impl Server {
         self.run(connections, routes, shutdown).await;
     }
 
-    /// Like [`serve`](Server::serve), for handlers that stream each large body to or from a file.
+    /// Like [`serve`](Server::serve), for handlers that stream each large body to or from a file. They
+    /// must limit the bodies themselves, because `max_body` does not apply.
     pub async fn serve_streaming(self, routes: Router, shutdown: impl Future<Output = ()>) {
         let connections = Connections::with_descriptors_each(self.runtime.clone(), 2);
         self.run(connections, routes, shutdown).await;

@@ -193,10 +193,10 @@ impl Server {
             Ok(finished) => finished,
             Err(why) => {
                 let index = worker.files.applied.index;
-                let advice =
-                    "If only this node fails, fix the cause and restart it. It resumes from its files";
-                let text =
-                    format!("the state machine has stopped: {why}. {advice}, which end with command {index}");
+                let advice = "If only this node fails, fix the cause and restart it";
+                let text = format!(
+                    "the state machine has stopped: {why}. {advice}. Its files end with command {index}"
+                );
                 return self.on_fault(Fault::Halt(text), cx);
             }
         };

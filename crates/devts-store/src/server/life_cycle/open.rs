@@ -7,6 +7,7 @@ use super::restore::replace::{FoundBackup, Source};
 use crate::machine::erased::MachineType;
 use crate::machine::replay::DecodedMachine;
 use crate::machine::stored_sample::{self, StoredSample};
+use crate::raft::placement::InitialFiles;
 use crate::raft::replica::{Replica, apply_stored};
 use crate::rules::disk_id::NewDiskId;
 use crate::server::common::{Common, Directory};
@@ -75,7 +76,7 @@ pub(in crate::server) fn open_when_unlocked(
         directory: common.directory.clone(),
         scratch,
         triage: common.machine.triage.clone(),
-        has_new_files: common.host.initial_files().is_some(),
+        initial_files: common.host.initial_files(),
         node: cx.id(),
         new_id: draw_disk_id(common, cx),
         wall: cx.wall(),
@@ -98,8 +99,8 @@ struct Opener {
     directory: Directory,
     scratch: Scratch,
     triage: Triage,
-    /// Whether the state machine has files of its own, and they contain no command.
-    has_new_files: bool,
+    /// The files of the state machine, if it has its own and they contain no command.
+    initial_files: Option<InitialFiles>,
     node: NodeId,
     new_id: NewDiskId,
     wall: Duration,
@@ -179,9 +180,9 @@ impl Opener {
 
     /// Returns why a mark forbids this start, if one does.
     fn check_marks(&self, has_log: bool) -> Result<Option<String>, DataError> {
-        let has_state = has_log && !self.has_new_files;
-        let diverged = Mark::Diverged.check(&self.directory, has_state)?;
-        let failed_sync = Mark::FailedSync.check(&self.directory, has_state)?;
+        let diverged = Mark::Diverged.check(&self.directory, has_log && self.initial_files.is_none())?;
+        let has_data = self.initial_files.is_none_or(|files| files.is_import);
+        let failed_sync = Mark::FailedSync.check(&self.directory, has_data)?;
         Ok(diverged.or(failed_sync).or(Mark::Copy.check(&self.directory, has_log)?))
     }
 

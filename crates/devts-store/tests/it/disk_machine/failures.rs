@@ -31,12 +31,14 @@ fn failure_of_a_disk_machine_stops_only_its_node() {
 
 #[test]
 fn files_whose_sync_has_failed_are_not_trusted_after_a_restart() {
-    for (place, file) in [("engine", ledger::FILE), ("store", "failed-sync")] {
+    let error: fn() -> Result = || Err(Error::msg("bad sector"));
+    let panic = || panic!("bad sector");
+    for (hook, place, file) in [(error, "engine", ledger::FILE), (panic, "store", "failed-sync")] {
         with_hosts(1, async |world, hosts| {
             let nodes = Instance::start_all(&hosts[..3]).await?;
             nodes[1].fill(1).await?;
             world.sleep(UNTIL_SYNCED).await;
-            nodes[0].before("sync", || Err(Error::msg("bad sector")));
+            nodes[0].before("sync", hook);
             nodes[1].fill(1).await?;
             nodes[0].assert_fails_with("bad sector").await;
 
@@ -44,7 +46,7 @@ fn files_whose_sync_has_failed_are_not_trusted_after_a_restart() {
             let refusal = Instance::start(&host).await.err().expect("the start is refused").to_string();
             assert!(refusal.contains("failed-sync") && refusal.contains("bad sector"), "{refusal}");
 
-            directory(&host, place).remove(file)?; // the two ways on that the error names
+            directory(&host, place).remove(file)?; // the two remedies that the error names
             assert_eq!(Instance::start(&host).await?.read().await?.len(), 2);
             Ok(())
         });
