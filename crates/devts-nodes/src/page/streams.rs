@@ -38,6 +38,6 @@ async fn list(State(page): State<Page>) -> Result<Json<Vec<StreamStats>>, HttpEr
     let streams =
         page.streams.ok_or_else(|| HttpError(StatusCode::NOT_FOUND, "this page shows no streams".into()))?;
     // The list is a local read, which an instance without a quorum would present as current.
-    streams.store().barrier().await.map_err(unavailable)?;
+    streams.store().read(|_| ()).await.map_err(unavailable)?;
     Ok(Json(streams.list(None).await.map_err(unavailable)?))
 }
