@@ -8,7 +8,7 @@
 //!
 //! | modules | contents |
 //! |---|---|
-//! | [`order`], [`version`], [`context`], [`entry`] | one write of one key |
+//! | [`order`], [`version`], [`context`], [`entry`], [`session_key`] | one write of one key |
 //! | [`map`], [`snapshot`] | the CRDT as plain data, its policies by prefix, and what a node passes on with it |
 //! | [`name`], [`event`], [`operation`], [`error`], [`notice`], [`config`], [`digest`] | the inputs and outputs of a node |
 //! | [`remote`], [`confirm`], [`everywhere`] | requests to other nodes: from clients, and to confirm writes |
@@ -47,6 +47,7 @@ pub(crate) mod remote;
 mod remote_writes;
 mod retention;
 mod revocation;
+pub(crate) mod session_key;
 pub(crate) mod snapshot;
 mod staging;
 mod staleness;

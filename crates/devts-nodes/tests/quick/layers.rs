@@ -22,6 +22,7 @@ const LAYERS: &[&str] = &[
     "compat::kv::version",
     "kv::context",
     "kv::entry",
+    "kv::session_key",
     "compat::kv::redact",
     "compat::kv::logout",
     "kv::map",

@@ -2,7 +2,7 @@
 //! of 0.1.1 or 0.1.2 had not received.
 
 use super::redact::plain_session_id;
-use crate::kv::map::reserved::is_hashed_session_key;
+use crate::kv::session_key::is_hashed_session_key;
 
 /// Returns whether the session store uses keys of this form for its sessions.
 pub(crate) fn is_session_key(key: &str) -> bool {

@@ -3,17 +3,11 @@
 
 use super::KvMap;
 use crate::kv::entry::Entry;
+use crate::kv::session_key::is_hashed_session_key;
 use crate::limits::WriteError;
 
 /// The prefix of the map's own records about absent replicas. It is reserved in every map.
 pub(crate) const ABSENCE_PREFIX: &str = "devts/absent/";
-/// The length of the hash of a session id, in hex.
-const HASH_LEN: usize = 32;
-
-#[inline]
-pub(crate) fn is_hashed_session_key(key: &str) -> bool {
-    key.strip_prefix("session/~").is_some_and(|hash| hash.len() == HASH_LEN)
-}
 
 /// A replica holds the sessions of the others even if no session store has reserved their prefix on it.
 #[inline]
