@@ -373,7 +373,8 @@ fn probe_seeds(seeds: &[String], timeout: Duration) -> Result<SocketAddr, Failur
     let errors: Vec<String> = seeds.iter().map(fault).collect();
     Err(Failure::no_cluster(format!(
         "cannot connect to {}. Check that the node is running, that the address matches the `cluster port` \
-         line in its log, and that no firewall blocks it",
+         line in its log, and that no firewall blocks it. An instance without any setting needs \
+         `DEVTS_BIND=2233`",
         errors.join(", ")
     )))
 }

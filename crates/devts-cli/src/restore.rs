@@ -21,9 +21,6 @@ const PIECE: u64 = 1 << 20;
 const INTERRUPTED: &str = "interrupted before the restore was complete. Nothing has been changed, unless the \
     line above lists the parts that are left";
 
-const NEWER_KEYS: &str =
-    "in the maps, keys that were created after the backup stay. Delete them if they are part of the damage";
-
 /// Restore a file of `devts backup` into a running cluster
 ///
 /// Start all instances first. On empty instances, the command creates a new cluster in place of `devts init`.
@@ -36,7 +33,7 @@ pub(crate) struct Restore {
     access: Access,
     /// The backup file
     file: PathBuf,
-    /// Discard the current data of the stores and of your own nodes, and overwrite the keys of the maps
+    /// Discard the current data of the stores, the maps and your own nodes. Sessions and revocations stay
     #[arg(long)]
     replace: bool,
 }
@@ -110,9 +107,6 @@ impl Restore {
         }
         for omitted in backup.omitted() {
             note(format!("the backup omits {}: {}", omitted.kind, omitted.reason));
-        }
-        if self.replace && !restored.maps.is_empty() {
-            note(NEWER_KEYS);
         }
         if !self.access.json {
             return restored.to_string().lines().try_for_each(line);

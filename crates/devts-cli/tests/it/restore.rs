@@ -106,8 +106,6 @@ fn services_are_restored_on_three_new_instances() {
     assert_eq!((code, error.contains("`--replace`")), (1, true), "{error}");
     assert!(text(&[&restore[..], &["--replace"]].concat()).contains("restored raft-store/queues"));
     new.iter().for_each(Instance::assert_filled);
-    let notes = notes(&[&restore[..], &["--replace"]].concat());
-    assert!(notes.contains("keys that were created after the backup stay"), "{notes}");
 
     std::fs::write(file, "something else").unwrap();
     assert!(failure(&restore).1.contains("not a complete backup"));
