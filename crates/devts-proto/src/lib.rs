@@ -63,7 +63,6 @@ pub mod claim;
 #[doc(hidden)]
 pub mod cluster_record;
 pub mod codec;
-mod compat;
 pub mod config;
 #[doc(hidden)]
 pub mod emitter;

@@ -190,7 +190,6 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod api;
-mod compat;
 mod config;
 pub mod data;
 mod diagnostics;
@@ -373,9 +372,6 @@ pub mod settings {
     pub use crate::config::{EngineConfig, OnMinority, OnPanic, Profile};
     pub use crate::start::seeds::ToSeeds;
 }
-
-#[doc(hidden)]
-pub use compat::*;
 
 /// Support for the code that the macros generate, and for `devts-store` and `devts-nodes`. Not part of the
 /// public API. Exact version requirements on `devts-codec` and `devts-store` keep both crates at the version

@@ -2,7 +2,9 @@
 
 use devts::rt::Runtime;
 use devts::sim::{Machine, Shared};
-use devts::{Bytes, Channel, Context, Deferred, Event, Node, Reply, RequestError, Result};
+use devts::{Bytes, Channel, Context, Event, Node, Result};
+use devts::handlers::{Deferred, Reply};
+use devts::errors::RequestError;
 use devts_fixtures::load::Outcome;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

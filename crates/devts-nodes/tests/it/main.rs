@@ -26,7 +26,6 @@ mod instance_readiness;
 mod instances;
 mod large_maps;
 mod named_maps;
-mod old_names;
 mod permissions;
 mod process;
 mod public_reports;

@@ -10,7 +10,6 @@ mod liveness;
 pub mod rings;
 mod tally;
 
-pub use crate::compat::Learnt;
 pub use evidence::{Evaluation, Evidence, Fact, Novelty, Observers, What};
 pub use liveness::{Health, Liveness, Loss, RELAXED_FACTOR};
 pub use tally::{Rule, Tally, Thresholds};

@@ -17,7 +17,6 @@ mod outgoing;
 mod parts;
 mod route;
 
-pub use crate::compat::KNOWS_NOT_ADMITTED;
 pub use decoder::Decoder;
 pub use encode::{OpenFrame, OpenRun, begin_data, begin_fragment, begin_run};
 pub use encode::{encode_data, encode_fragment, encode_run, put_fragment, put_run};

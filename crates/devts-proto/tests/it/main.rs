@@ -10,7 +10,6 @@ mod certificates;
 mod churn;
 mod cluster_ids;
 mod cluster_names;
-mod compat;
 mod dial_back;
 mod duplicate_ids;
 mod encrypted;

@@ -3,8 +3,6 @@
 //! Get them from [`crate::Cluster::stats`].
 
 pub use crate::diagnostics::awaited::Arriving;
-#[doc(hidden)]
-pub use NodeCounters as Counted;
 pub use devts_proto::engine::{Counters, Feed, Lag, PeerStats, Queue, Tree, Unit, Way};
 #[cfg(feature = "metrics")]
 #[cfg_attr(docsrs, doc(cfg(feature = "metrics")))]

@@ -30,7 +30,6 @@ pub(crate) mod feed;
 mod journal_time;
 mod lazy;
 mod logging;
-mod old_names;
 mod quorum;
 pub(crate) mod requests;
 mod schema;
@@ -72,7 +71,6 @@ pub use {
     journal_time::{record_time, replayed_time, request_checkpoint},
     logging::format_file_size,
     logging::format_size,
-    old_names::{StateReader, feed_from_queue, feed_from_ring, open_when_unlocked, share_state},
     schema::schema_of,
     seeds::{InvalidSeed, validate_seeds},
     turns::{check_can_wait, post_turn},

@@ -2,7 +2,8 @@
 
 use devts::errors::RequestError;
 use devts::sim::{Fault, World};
-use devts::{Context, Deferred, Event, Node, NodeHandle, Reply};
+use devts::{Context, Event, Node, NodeHandle};
+use devts::handlers::{Deferred, Reply};
 use devts_fixtures::load::{Outcome, offer};
 use devts_fixtures::{HOUR, SECOND, with_world};
 use futures_util::future::{join, join_all, select};

@@ -45,7 +45,6 @@ mod metrics;
 mod minorities;
 mod missed_events;
 mod multiple_nodes;
-mod old_names;
 mod overload;
 mod parts;
 mod picking;

@@ -2,7 +2,8 @@
 
 use devts::errors::RequestError;
 use devts::sim::World;
-use devts::{Bytes, Context, Deferred, Error, Event, Node, NodeHandle, NodeId, Result};
+use devts::{Bytes, Context, Error, Event, Node, NodeHandle, NodeId, Result};
+use devts::handlers::Deferred;
 use devts_fixtures::load::{Outcome, offer};
 use devts_fixtures::{SECOND, with_world};
 use futures_util::future::join;

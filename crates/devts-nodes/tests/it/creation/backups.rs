@@ -3,7 +3,8 @@
 
 use super::power_off;
 use devts::sim::{Machine, World};
-use devts::{Node, NodeHandle, Runtime};
+use devts::{Node, NodeHandle};
+use devts::rt::Runtime;
 use devts_fixtures::{MINUTE, SECOND, error_chain, with_world};
 use devts_nodes::backup::Backups;
 use devts_store::{Store, StoreHandle};

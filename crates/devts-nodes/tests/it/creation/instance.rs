@@ -2,7 +2,8 @@
 
 use super::replica::Replica;
 use devts::sim::{Fault, Machine, Shared, World};
-use devts::{Process, Runtime};
+use devts::Process;
+use devts::rt::Runtime;
 use devts_fixtures::error_chain;
 use futures_util::future::select_all;
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use super::guest::Guest;
 use super::instance::{Instance, Settings};
 use super::replica::{BASE_KINDS, Keys};
 use devts::__private::founding::ClusterId;
-use devts::Runtime;
+use devts::rt::Runtime;
 use devts::sim::World;
 use devts_fixtures::{MILLISECOND, MINUTE, SECOND, finish_within, wait_while, with_world};
 use std::sync::atomic::Ordering::Relaxed;

@@ -31,16 +31,12 @@ pub struct RequestArgs<'a> {
     /// Whether the caller is a handler, hook or `with` closure of this node. The node then runs no other
     /// handler until the reply arrives.
     pub in_turn: bool,
-    /// Unused. Kept for source compatibility.
-    #[deprecated(note = "this field is ignored; fill it with `..RequestArgs::new(ty, body, timeout)`")]
-    pub serving: Option<(NodeId, RequestId)>,
 }
 
 impl<'a> RequestArgs<'a> {
     /// Creates the arguments for a request that does not block this node's handlers.
-    #[allow(deprecated, reason = "`serving` needs a value")]
     pub fn new(ty: u16, body: &'a [u8], timeout: Duration) -> RequestArgs<'a> {
-        RequestArgs { ty, body, timeout, in_turn: false, serving: None }
+        RequestArgs { ty, body, timeout, in_turn: false }
     }
 }
 

@@ -209,10 +209,6 @@ impl JoinError {
         }
     }
 
-    /// Always returns `None`, because no single member is responsible for a failed join.
-    pub fn peer(&self) -> Option<NodeId> {
-        None
-    }
 }
 
 impl StdError for JoinError {

@@ -5,7 +5,8 @@ use super::plan::{DAY, Ending, Slot};
 use crate::common::record::share_cluster_id;
 use crate::common::with_day;
 use devts::sim::{Fault, Machine, World};
-use devts::{Builder, Cluster, Node, NodeId, Process, Runtime};
+use devts::{Builder, Cluster, Node, NodeId, Process};
+use devts::rt::Runtime;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

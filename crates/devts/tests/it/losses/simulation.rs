@@ -5,7 +5,7 @@ use super::nodes::{self, EventId, Events};
 use super::oracles;
 use super::plan::{Ending, Plan, Step};
 use super::records::{NodeRecord, Records, Report, Run};
-use devts::Runtime;
+use devts::rt::Runtime;
 use devts::sim::{Fault, MachineId, World};
 use devts_fixtures::SECOND;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use super::oracle::{Observation, Oracle};
 use crate::creation::instance::{OnStart, Running};
 use crate::creation::replica::Replica;
-use devts::Runtime;
+use devts::rt::Runtime;
 use devts::sim::{Machine, Shared};
 use devts_fixtures::{MILLISECOND, SECOND};
 use futures_util::future::{Either, select};
