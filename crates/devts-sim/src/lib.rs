@@ -9,7 +9,6 @@
 //! each with a [`Disk`], and a [`Plan`] schedules [`Fault`]s.
 
 pub mod check;
-mod compat;
 mod disk;
 mod fault;
 mod generate;
@@ -25,8 +24,6 @@ pub mod timeline;
 mod trace;
 mod world;
 
-#[expect(deprecated, reason = "the deprecated parser is still public")]
-pub use compat::story;
 pub use disk::{Disk, DiskCounts, File};
 pub use fault::{Fault, FaultError, MachineId, Nodes};
 pub use generate::Faults;

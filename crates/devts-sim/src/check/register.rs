@@ -11,5 +11,3 @@ mod window;
 pub use history::{Comparing, History, Reading, Writing};
 pub use verdict::{Action, Linearizability, Operation, Outcome, Violation};
 
-#[expect(deprecated, reason = "the former name is still public")]
-pub use crate::compat::Verdict;

@@ -1,14 +1,11 @@
 //! Implements the `plans` fuzz target in `crates/dev/fuzz`, and keeps regression inputs for it.
 #![allow(unreachable_pub, reason = "the fuzz target is in another crate")]
-#![expect(deprecated, reason = "`Story::parse` is still public")]
 
 use devts_sim::Plan;
-use devts_sim::story::Story;
 
 const MACHINES: usize = 9;
 
-/// Parses the input as a plan and as a scenario, and checks that a valid plan survives a round trip through
-/// text.
+/// Parses the input as a plan, and checks that a valid plan survives a round trip through text.
 pub fn play(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     match Plan::parse(&text, MACHINES) {
@@ -19,10 +16,6 @@ pub fn play(data: &[u8]) {
             _ = plan.left().to_string();
         }
         Err(error) => assert!(error.to_string().contains(error.text.trim()) && error.line > 0, "{text}"),
-    }
-    match Story::parse(&text) {
-        Ok(story) => assert!(story.nodes <= story.machines && !story.expectations.is_empty(), "{text}"),
-        Err(error) => assert!(!error.to_string().is_empty() && error.line > 0, "{text}"),
     }
 }
 
