@@ -118,7 +118,7 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 pub mod backup;
-mod compat;
+mod format;
 #[doc(hidden)]
 pub mod creation;
 mod hub;
@@ -141,8 +141,7 @@ pub mod sessions;
 pub mod streams;
 pub mod topics;
 
-pub use compat::kv::redact::redact_key;
-pub use compat::names::*;
+pub use format::redact::redact_key;
 pub use devts::{Feed, FeedItem};
 #[doc(inline)]
 pub use devts_store as store;

@@ -39,7 +39,7 @@ pub use access::require_token;
 pub use guard::same_site;
 pub use token::generate_token;
 
-use crate::compat::kv::redact::HIDDEN_PREFIX;
+use crate::format::redact::HIDDEN_PREFIX;
 use crate::{KvError, KvHandle};
 use access::Access;
 use axum::Router;

@@ -86,7 +86,7 @@
 
 mod api;
 mod client;
-mod compat;
+mod format;
 mod cron;
 mod disk_machine;
 mod error;

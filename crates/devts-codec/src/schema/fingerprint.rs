@@ -1,7 +1,7 @@
 //! Schema fingerprints. They are the only way in which event schemas are compared, whether with peers,
 //! journals or lock files.
 
-use super::compat::hashes::{self, LegacyHashes};
+use super::format::hashes::{self, LegacyHashes};
 use super::hash::fnv1a;
 use crate::encode::{Codec, codec_from_id, codec_id, has_field_names};
 

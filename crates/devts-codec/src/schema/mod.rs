@@ -36,7 +36,7 @@
 //! stored.
 
 mod check;
-mod compat;
+mod format;
 mod de;
 mod fingerprint;
 mod hash;
@@ -55,9 +55,9 @@ mod tests;
 
 use crate::encode::{self, Codec, Decoder, Postcard, has_field_names};
 pub use check::{Check, RoundTripFn, ValueToSend, decodes_to_same, encode_checked, verify_round_trip};
-use compat::hashes::LegacyHashes;
-use compat::states::comparable;
-pub use compat::type_table::{TableReader, table_entries};
+use format::hashes::LegacyHashes;
+use format::states::comparable;
+pub use format::type_table::{TableReader, table_entries};
 pub use fingerprint::Fingerprint;
 pub use hash::fnv1a;
 pub use layout::Layout;
@@ -158,7 +158,7 @@ fn state_schema(ty: TracedType<'_>) -> StateSchema {
     let fingerprint = Fingerprint::new(&text, Codec::Postcard, legacy);
     let mut schema = tree.marked_text();
     if by_name.has_aliases() {
-        schema = compat::states::with_aliases(&by_name.marked_text(), &schema);
+        schema = format::states::with_aliases(&by_name.marked_text(), &schema);
     }
     StateSchema {
         schema,
@@ -191,7 +191,7 @@ pub fn check_state<T: Serialize + DeserializeOwned>() -> CheckedState {
 /// Checks whether a node could restore its own snapshot `state`, given that its `restore` hook expects the
 /// schema `expected`. Describes the part that would be decoded incorrectly, if there is one.
 pub fn own_state_misread(state: &dyn AnyValue, expected: &str) -> Option<String> {
-    let misread = state.layout().misread_as(&Layout::parse(compat::states::state_texts(expected).0))?;
+    let misread = state.layout().misread_as(&Layout::parse(format::states::state_texts(expected).0))?;
     misread.is_certain.then_some(misread.what)
 }
 
@@ -219,7 +219,7 @@ struct Checked {
     /// Whether some part of the type rejects the default samples. Set only for a codec with field names,
     /// where it adds `+` to the schema text.
     rejects_samples: bool,
-    /// See [`compat::hashes::texts`].
+    /// See [`format::hashes::texts`].
     legacy: [String; 3],
     /// Why other nodes would decode the type incorrectly, if they would.
     fault: Option<String>,
@@ -236,7 +236,7 @@ fn checked(ty: TracedType<'_>, codec: Codec) -> Checked {
     let first = trace_into(ty, Tree::new(), has_field_names(codec));
     let mut tree = Tree::detailed();
     let (mut samples, mut notes) = encode::with_notes(|| pass::trace(ty, &mut tree, false));
-    let legacy = compat::hashes::texts(&first, &tree, codec);
+    let legacy = format::hashes::texts(&first, &tree, codec);
     if !tree.is_whole() {
         tree = Tree::full();
         (samples, notes) = encode::with_notes(|| pass::trace(ty, &mut tree, false));

@@ -1,10 +1,10 @@
 //! The causal context of a write: the earlier writes of its key that its writer had seen.
 //!
 //! It only serves to report lost writes, and has no influence on which write wins. Its encoding also carries
-//! the entry's TTL (see `compat::kv::ttl`).
+//! the entry's TTL (see `format::ttl`).
 
 use super::version::Version;
-use crate::compat::kv::ttl;
+use crate::format::ttl;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use std::time::Duration;

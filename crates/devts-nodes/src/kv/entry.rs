@@ -17,7 +17,7 @@ pub(crate) const UNTIL_RECEIVED: Duration = Duration::from_millis(1);
 pub(crate) const UNVERIFIED: Duration = Duration::from_millis(2);
 
 /// A write to one key.
-// This schema is frozen: see `compat::kv`.
+// This schema is frozen: see `format::kv`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// The version that identifies and orders this write.

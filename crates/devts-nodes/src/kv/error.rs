@@ -1,7 +1,6 @@
 //! The error of the operations of a `Kv`.
 
 use super::event::Written;
-use crate::compat::kv::clock::ClockTooFarAhead;
 use crate::limits::WriteError;
 use devts::NodeId;
 use devts::errors::{EmitError, TurnError};
@@ -16,9 +15,6 @@ use std::fmt;
 pub enum KvError {
     /// The key or value is too long, the key is reserved, or the map is full.
     Write(WriteError),
-    /// This node's clock was set back. Never returned.
-    #[deprecated = "no write is refused for its timestamp"]
-    Clock(ClockTooFarAhead),
     /// The event that replicates the write could not be emitted.
     Emit(EmitError<Written>),
     /// The node is stopping, or the call was awaited in one of the node's own turns.
@@ -35,12 +31,10 @@ impl KvError {
     }
 }
 
-#[allow(deprecated, reason = "users can still construct the deprecated variant")]
 impl fmt::Display for KvError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             KvError::Write(error) => error.fmt(f),
-            KvError::Clock(error) => error.fmt(f),
             KvError::Emit(error) => error.fmt(f),
             KvError::Turn(error) => error.fmt(f),
             KvError::Unconfirmed(nodes) => {

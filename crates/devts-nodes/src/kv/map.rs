@@ -72,7 +72,7 @@ pub(crate) struct Outcome {
 }
 
 /// The state of one key in a snapshot.
-// This schema is frozen: see `compat::kv`.
+// This schema is frozen: see `format::kv`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeyState {
     /// The winning write.

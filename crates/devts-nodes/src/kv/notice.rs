@@ -2,8 +2,7 @@
 
 use super::map::{Change, KvMap, Outcome, Overwrote};
 use super::version::Version;
-use crate::compat::kv::clock::ClockTooFarAhead;
-use crate::compat::kv::redact::redact_key;
+use crate::format::redact::redact_key;
 use crate::limits::WriteError;
 use bytes::Bytes;
 use devts::Cluster;
@@ -36,18 +35,13 @@ pub enum Notice {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The clock of the writer or of this node is wrong. Never returned.
-    #[deprecated = "no write is refused for its timestamp"]
-    Clock(ClockTooFarAhead),
     /// The key or value is too long.
     Write(WriteError),
 }
 
-#[allow(deprecated, reason = "users can still construct the deprecated variant")]
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Refusal::Clock(error) => error.fmt(f),
             Refusal::Write(error) => error.fmt(f),
         }
     }

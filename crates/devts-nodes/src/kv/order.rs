@@ -49,7 +49,7 @@ const SECONDS_MAX: u32 = u32::MAX - (1 << 28) + 1;
 /// The position of a write among the writes of its key. Ranks are compared field by field.
 ///
 /// An entry stores its rank in packed form, as a `Version`. Versions compare exactly as their ranks do, so
-/// merging compares them directly. `compat::kv::version` has the packing, and a test of that equivalence.
+/// merging compares them directly. `format::version` has the packing, and a test of that equivalence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     /// The timestamp of the original write.

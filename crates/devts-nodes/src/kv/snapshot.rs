@@ -1,6 +1,6 @@
 //! What a node passes on to a joiner, or stores on its disk.
 //!
-//! `compat::kv::snapshot` has the encoding.
+//! `format::snapshot` has the encoding.
 
 use super::map::Write;
 use super::map::deadlines::RemainingTtl;

@@ -1,6 +1,6 @@
 //! `Version`: the identity of a write, and the packed form of its rank (see [`super::order`]).
 //!
-//! `Rank::from` unpacks a version, and `Version::from` packs a rank. Both are in `compat::kv::version`.
+//! `Rank::from` unpacks a version, and `Version::from` packs a rank. Both are in `format::version`.
 
 use devts_store::Stamp;
 use serde::{Deserialize, Serialize};

@@ -17,17 +17,17 @@ const LAYERS: &[&str] = &[
     "hub_handle",
     "kv::version",
     "kv::order",
-    "compat::kv::clock",
-    "compat::kv::ttl",
-    "compat::kv::version",
+    "format::clock",
+    "format::ttl",
+    "format::version",
     "kv::context",
     "kv::entry",
     "kv::session_key",
-    "compat::kv::redact",
-    "compat::kv::logout",
+    "format::redact",
+    "format::logout",
     "kv::map",
     "kv::snapshot",
-    "compat::kv::snapshot",
+    "format::snapshot",
     "kv",
     "session_policy",
     "sessions",
@@ -68,12 +68,12 @@ const LAYERS: &[&str] = &[
     "creation",
     "backup",
     "services",
-    "compat::names",
+    "format::names",
 ];
 
 /// Files that belong to no layer: the lists of exports, and test code.
 const EXEMPT: &[&str] =
-    &["lib.rs", "compat/mod.rs", "compat/kv/mod.rs", "queue/mod.rs", "streams/mod.rs", "tests.rs"];
+    &["lib.rs", "compat/mod.rs", "format/mod.rs", "queue/mod.rs", "streams/mod.rs", "tests.rs"];
 
 #[test]
 fn no_file_imports_from_a_higher_layer() {

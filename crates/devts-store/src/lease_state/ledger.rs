@@ -5,7 +5,7 @@
 
 use super::lineup::Lineup;
 use super::runs::{CurrentRun, RunOutcome, Runs, secs};
-use crate::compat::ledger::{self as format, PREFIX};
+use crate::format::ledger::{self as format, PREFIX};
 use crate::error::{StoreError, invalid};
 use crate::storage::map::{LEASES, Map, Versioned, Write};
 use crate::support::logging::log_line;

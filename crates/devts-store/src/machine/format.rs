@@ -82,7 +82,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::time::Duration;
 
-    type Head = crate::compat::head::Head<FieldUsage>;
+    type Head = crate::format::head::Head<FieldUsage>;
 
     #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
     struct Stock {

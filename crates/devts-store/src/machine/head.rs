@@ -7,7 +7,7 @@
 use super::fields::FieldUsage;
 use super::format::encode;
 use super::timers::{PendingTimers, Timer};
-use crate::compat::head::{self as unnumbered, BaseContents};
+use crate::format::head::{self as unnumbered, BaseContents};
 use crate::storage::encoded::BaseState;
 use bytes::Bytes;
 use devts::codecs::Codec;

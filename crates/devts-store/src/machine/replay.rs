@@ -16,7 +16,7 @@ use super::occurrences::decode_with_fields;
 use super::state_writer::{encoded_len, write_state};
 use super::stored_sample::StoredSample;
 use super::timers::{PendingTimers, Refusals};
-use crate::compat::head::BaseContents;
+use crate::format::head::BaseContents;
 use crate::storage::encoded::{BaseState, EncodedMachine, freed_in_steps};
 use crate::storage::scratch::Scratch;
 use crate::triage::shortage::Shortage;

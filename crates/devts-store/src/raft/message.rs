@@ -1,7 +1,7 @@
 //! The events that the nodes of a store send each other.
 
 use super::placement::Placement;
-use crate::compat::proposal::deserialize_entries;
+use crate::format::proposal::deserialize_entries;
 use crate::storage::map::{Map, Write, WriteOutcome};
 use crate::storage::record::{Configuration, DiskId, Entry, Position};
 use devts::Event;

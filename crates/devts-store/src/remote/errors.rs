@@ -1,7 +1,7 @@
 //! Interprets the errors of a [`RemoteStore`](super::RemoteStore)'s requests, and converts them for its
 //! caller.
 
-use crate::compat::frozen_texts;
+use crate::format::frozen_texts;
 use crate::error::StoreError;
 use crate::error::invalid::{STOPPING, STORE_DOWN, UNKNOWN_QUERY};
 use devts::NodeId;

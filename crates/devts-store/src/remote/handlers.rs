@@ -3,7 +3,7 @@
 use super::refusals::admit_write;
 use super::serving::{client_of_sender, serve};
 use crate::client::{Client, TIMEOUT};
-use crate::compat::frozen_texts;
+use crate::format::frozen_texts;
 use crate::error::StoreError;
 use crate::lease::LeaseClient;
 use crate::raft::message::{ClientResponse, ProposalPosition, Propose};

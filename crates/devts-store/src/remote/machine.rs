@@ -6,7 +6,7 @@ use super::refusals::admit_write;
 use super::route::Effect;
 use super::serving::{client_of_sender, serve};
 use crate::client::Client;
-use crate::compat::frozen_texts;
+use crate::format::frozen_texts;
 use crate::error::StoreError;
 use crate::error::invalid::{OTHER_MACHINE, UNKNOWN_QUERY};
 use crate::machine::erased::MachineType;

@@ -14,7 +14,7 @@ pub(crate) mod replicas;
 pub(crate) mod route;
 mod serving;
 
-use crate::compat::frozen_texts;
+use crate::format::frozen_texts;
 use crate::error::StoreError;
 use crate::id::store_id;
 use crate::server::life_cycle::restore::survey::SurveyRequest;

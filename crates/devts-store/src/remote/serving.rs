@@ -1,7 +1,7 @@
 //! Runs the call of another node in a task, for as long as that node waits for it.
 
 use crate::client::Client;
-use crate::compat::frozen_texts;
+use crate::format::frozen_texts;
 use crate::error::StoreError;
 use crate::server::context::Cx;
 use devts::Cluster;

@@ -4,7 +4,7 @@ use super::clock::Clock;
 use super::recorded_attempt::RecordedAttempt;
 use super::skipped::{self, MISSED};
 use super::watch;
-use crate::compat::unrecorded_run::UnrecordedRun;
+use crate::format::unrecorded_run::UnrecordedRun;
 use crate::error::StoreError;
 use crate::lease::renew::HeldLease;
 use crate::lease_state::grant::Plan;

@@ -184,7 +184,7 @@ impl EncodedMachine {
 #[cfg(test)]
 mod tests {
     use super::{BaseState, Blob, CHUNK, EncodedMachine};
-    use crate::compat::machine_entries;
+    use crate::format::machine_entries;
     use crate::storage::map::Map;
     use crate::storage::record::encode;
 

@@ -2,7 +2,7 @@
 //!
 //! This is format 1. A commit is a sequence of records in [postcard](https://postcard.jamesmunns.com), and a
 //! checkpoint is one [`DurableState`]. The existing types are frozen. The format can only be extended by
-//! appending a variant to [`Record`] and its encoding in `compat::store::record`, to [`Entry`] or to
+//! appending a variant to [`Record`] and its encoding in `format::store::record`, to [`Entry`] or to
 //! `Precondition`. The last two also appear in messages, so a new variant must be hidden from the schema
 //! fingerprint. `tests/quick/events.rs` shows how.
 

@@ -26,23 +26,23 @@ const LAYERS: &[&str] = &[
     "support::supervision",
     "support::remote",
     "storage",
-    "compat::head",
-    "compat::ledger",
-    "compat::machine_entries",
-    "compat::proposal",
-    "compat::record",
+    "format::head",
+    "format::ledger",
+    "format::machine_entries",
+    "format::proposal",
+    "format::record",
     "id",
     "raft",
     "waiters",
     "error",
-    "compat::frozen_texts",
+    "format::frozen_texts",
     "triage",
     "machine",
     "disk_machine",
     "rules",
     "cron",
     "lease_state",
-    "compat::unrecorded_run",
+    "format::unrecorded_run",
     "status",
     "server",
     "client",
@@ -50,7 +50,7 @@ const LAYERS: &[&str] = &[
     "schedule",
     "remote",
     "api",
-    "compat::names",
+    "format::names",
     "kit",
 ];
 
@@ -76,7 +76,7 @@ fn only_the_api_and_the_type_erasure_are_generic_over_the_machine() {
     for source in sources(EXEMPT).iter().filter(|source| source.code.contains(": Machine>")) {
         let module = source.module.join("::");
         let is_allowed = module.starts_with("api::")
-            || ["machine::erased", "machine::check", "machine::check::reference", "compat::names"]
+            || ["machine::erased", "machine::check", "machine::check::reference", "format::names"]
                 .contains(&module.as_str());
         assert!(is_allowed, "`{module}` is generic over `Machine`: use `MachineType` or `AnyMachine`");
     }

@@ -14,7 +14,7 @@
 //! the [maximum](KvMap::max_tombstones).
 
 use super::KvMap;
-use crate::compat::kv::logout::is_session_key;
+use crate::format::logout::is_session_key;
 use crate::kv::entry::{Entry, UNTIL_RECEIVED, UNVERIFIED};
 use crate::kv::version::Version;
 use devts_store::Stamp;

@@ -1,7 +1,7 @@
 //! Translates the actions of the `noraft` core into journal records and packets.
 
 use super::{MAX_APPEND, MAX_BURST, MAX_UNSENT, Replica, Round};
-use crate::compat::record::borrowed_append;
+use crate::format::record::borrowed_append;
 use crate::raft::convert::{from_config, from_core};
 use crate::raft::message::{Body, Packet};
 use crate::storage::excerpt::payload_len;

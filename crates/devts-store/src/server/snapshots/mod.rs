@@ -5,7 +5,7 @@
 
 pub(crate) mod pieces;
 
-use crate::compat::machine_entries::{self, Part, is_large_state};
+use crate::format::machine_entries::{self, Part, is_large_state};
 use crate::disk_machine::image::Image;
 use crate::disk_machine::transfer::Transfer;
 use crate::machine::replay::DecodedMachine;
