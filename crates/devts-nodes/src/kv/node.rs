@@ -25,7 +25,6 @@ use std::time::Duration;
 /// member.
 ///
 /// Read it with [`devts::Member::status`] from a current view.
-// Nodes recognise this type by the names and types of its fields, so they must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvInfo {
     /// The number of keys, including tombstones.

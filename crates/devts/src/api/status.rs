@@ -3,7 +3,6 @@
 use crate::api::cluster::Cluster;
 use crate::members::announcement::Announcement;
 use crate::members::info::{InfoError, encode_within};
-use crate::members::legacy_digest;
 use crate::members::status::{MAX_STATUS, STATUS};
 use crate::node_core::Core;
 use crate::queues::command::Command;
@@ -51,9 +50,7 @@ impl Cluster {
             return Err(InfoError::Stopped);
         }
         let status = encode_within(status, MAX_STATUS)?;
-        if legacy_digest::matches(&core.kind, &status.schema) {
-            core.command(Command::SetInfo(status));
-        } else if core.infos.statuses.set_own(core.node, status) {
+        if core.infos.statuses.set_own(core.node, status) {
             core.tasks.spawn(announce(core.clone()));
         }
         Ok(())

@@ -300,7 +300,7 @@ impl Driver {
         }
         self.changes.push((event.clone(), change.version));
         match change.kind {
-            _ if !self.joined || self.core.views.ends_with_digest_update(&self.changes) => {}
+            _ if !self.joined => {}
             ChangeKind::Left | ChangeKind::Failed => {
                 self.end_after_events(change.member.life, Item::Peer(event));
             }

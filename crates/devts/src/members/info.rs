@@ -2,7 +2,6 @@
 //! decoded.
 
 use crate::error;
-use crate::members::legacy_digest;
 use crate::members::status::Statuses;
 use crate::sync::lock;
 use bytes::Bytes;
@@ -83,13 +82,6 @@ impl Infos {
     /// Records the schema of this node's own info. The engine also reports it, but only after the update.
     pub(crate) fn learn_own(&self, node: NodeId, info: &[u8], schema: &str) {
         lock(&self.schemas).schemas.insert(node, (crc32c::crc32c(info), schema.to_owned()));
-    }
-
-    /// Returns whether a member's info is a [`legacy_digest`].
-    pub(crate) fn is_legacy_digest(&self, claim: &Claim) -> bool {
-        lock(&self.schemas).schemas.get(&claim.life.node).is_some_and(|(checksum, schema)| {
-            legacy_digest::matches(&claim.kind, schema) && *checksum == crc32c::crc32c(&claim.info)
-        })
     }
 
     /// Returns a description of the mismatch if decoding this node's info as `T` would produce wrong values.

@@ -39,8 +39,6 @@ pub struct Member {
 #[derive(Clone)]
 struct Info {
     bytes: Bytes,
-    /// See [`legacy_digest`](super::legacy_digest).
-    is_legacy_digest: bool,
     infos: Arc<Infos>,
 }
 
@@ -62,17 +60,9 @@ impl Member {
             ready: claim.ready,
             info: Info {
                 bytes: claim.info.clone(),
-                is_legacy_digest: infos.is_legacy_digest(claim),
                 infos: infos.clone(),
             },
         }
-    }
-
-    /// Returns whether the only difference from `previous` is a [`legacy_digest`](super::legacy_digest).
-    pub(crate) fn is_digest_update_of(&self, previous: &Member) -> bool {
-        self.info.is_legacy_digest
-            && previous.info.is_legacy_digest
-            && (self.life(), self.address, self.ready) == (previous.life(), previous.address, previous.ready)
     }
 
     /// Returns the node id and boot number, which together identify the member's current process.
@@ -104,7 +94,7 @@ impl Member {
     ///
     /// Fails if the member has published nothing, or a value that is not a `T`.
     pub fn info<T: DeserializeOwned>(&self) -> Result<T, DecodeError> {
-        let Info { bytes, infos, .. } = &self.info;
+        let Info { bytes, infos } = &self.info;
         if bytes.is_empty()
             && let Ok(Some(status)) = self.status()
         {
@@ -127,7 +117,6 @@ impl Member {
             Some(Published { info, schema }) => {
                 checked(Some(decode(&info)?), infos.misread_schema::<T>(schema))
             }
-            None if self.info.is_legacy_digest => self.info().map(Some),
             None => Ok(None),
         }
     }
@@ -254,7 +243,7 @@ pub(super) mod tests {
     pub(in crate::members) fn member(number: u64) -> Member {
         let id = NodeId::new(number).unwrap();
         let address = ([127, 0, 0, 1], 1).into();
-        let info = Info { bytes: Bytes::from_static(&[5]), is_legacy_digest: false, infos: Arc::default() };
+        let info = Info { bytes: Bytes::from_static(&[5]), infos: Arc::default() };
         Member { id, boot: 1, kind: "k".into(), address, ready: true, info }
     }
 

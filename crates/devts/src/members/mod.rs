@@ -3,7 +3,6 @@
 pub(crate) mod announcement;
 pub(crate) mod info;
 pub(crate) mod kind;
-pub(crate) mod legacy_digest;
 pub(crate) mod member;
 pub(crate) mod origins;
 pub(crate) mod picks;

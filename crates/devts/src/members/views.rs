@@ -52,12 +52,6 @@ impl View {
         Arc::make_mut(&mut self.0).0 = version;
     }
 
-    /// Returns whether this event changes only a [`legacy_digest`](super::legacy_digest).
-    fn is_digest_update(&self, event: &PeerEvent) -> bool {
-        let PeerEvent::Updated(member) = event else { return false };
-        self.member(member.id).is_some_and(|previous| member.is_digest_update_of(previous))
-    }
-
     /// Returns the version of this view, which increases by one with each change that [`Membership`] reports.
     /// Versions are not comparable between nodes.
     pub fn version(&self) -> u64 {
@@ -194,10 +188,6 @@ struct ViewState {
     subscribers: Slab<Arc<Changes>>,
     /// The number of changes dropped because subscribers were too slow.
     dropped: u64,
-    /// The number of changes so far that only updated a legacy digest. Subscribers do not see these, but
-    /// the engine's view versions count them. They are subtracted to keep the subscribers' versions
-    /// consecutive.
-    unreported: u64,
     closed: bool,
 }
 
@@ -214,7 +204,6 @@ impl Views {
             view,
             subscribers: Slab::new(),
             dropped: 0,
-            unreported: 0,
             closed: false,
         })))
     }
@@ -242,40 +231,15 @@ impl Views {
     pub(crate) fn begin(&self, view: View, changes: &[(PeerEvent, u64)]) {
         let mut state = lock(&self.0);
         state.view = view;
-        state.unreported = 0;
         self.notify(state, changes);
     }
 
-    /// Applies changes to the view and publishes each with its version. Changes that only update a legacy
-    /// digest are applied, but not published.
+    /// Applies changes to the view, and publishes each with its version.
     pub(crate) fn change(&self, version: u64, changes: &[(PeerEvent, u64)]) {
         let mut state = lock(&self.0);
-        let mut reported = Vec::new();
-        for (event, version) in changes {
-            match state.view.is_digest_update(event) {
-                true => state.unreported += 1,
-                false => reported.push((event.clone(), version - state.unreported)),
-            }
-            state.view.apply(event);
-        }
-        let version = version - state.unreported;
+        changes.iter().for_each(|(event, _)| state.view.apply(event));
         state.view.set_version(version);
-        self.notify(state, &reported);
-    }
-
-    /// Returns whether the last of the `pending` changes only updates a legacy digest.
-    pub(crate) fn ends_with_digest_update(&self, pending: &[(PeerEvent, u64)]) -> bool {
-        let Some(((last @ PeerEvent::Updated(member), _), earlier)) = pending.split_last() else {
-            return false;
-        };
-        match earlier.iter().rfind(|(event, _)| event.id() == member.id) {
-            Some((
-                PeerEvent::Joined(previous) | PeerEvent::Rejoined(previous) | PeerEvent::Updated(previous),
-                _,
-            )) => member.is_digest_update_of(previous),
-            Some(_) => false,
-            None => lock(&self.0).view.is_digest_update(last),
-        }
+        self.notify(state, changes);
     }
 
     /// Queues changes for all subscribers. The lock is released first, because a waker may poll its
