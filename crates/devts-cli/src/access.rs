@@ -5,7 +5,6 @@ use crate::kinds;
 use crate::nodes::Nodes;
 use crate::output::{Lines, note};
 use devts::__private::{DEFAULT_PORT, RequiredCredential, founding};
-use devts::closures::{App, AppNode};
 use devts::errors::{JoinError, Refusal};
 use devts::process::{security_from_env, variable};
 use devts::remote::KnownNode;
@@ -13,7 +12,7 @@ use devts::security::{Certificates, Keyring, Protection};
 use devts::settings::ToSeeds;
 use devts::stats::{PeerStats, Way};
 use devts::toolkit::validate_seeds;
-use devts::{Cluster, Member, NodeHandle};
+use devts::{Builder, Cluster, Member, Node, NodeHandle};
 use futures_util::future::{Either, select};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
@@ -101,8 +100,8 @@ enum Scope {
 }
 
 /// This command's guest node, joined to a cluster.
-pub(crate) struct Guest<S = ()> {
-    node: NodeHandle<AppNode<S>>,
+pub(crate) struct Guest {
+    node: NodeHandle<GuestNode>,
     /// The members that the address on the command line reached, directly or through a tunnel: all nodes of
     /// that instance, or those selected by `--via` if it runs any. Never empty.
     pub(crate) hosts: Vec<KnownNode>,
@@ -112,7 +111,12 @@ pub(crate) struct Guest<S = ()> {
     pub(crate) local_ip: IpAddr,
 }
 
-impl<S> std::ops::Deref for Guest<S> {
+pub(crate) struct GuestNode;
+
+#[devts::node("guest")]
+impl Node for GuestNode {}
+
+impl std::ops::Deref for Guest {
     type Target = Cluster;
 
     fn deref(&self) -> &Cluster {
@@ -160,7 +164,7 @@ impl Access {
         &self,
         command: impl AsyncFnOnce(&Guest) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        self.run_as_guest_with(devts::closures::app("guest").state(()), command).await
+        self.run_as_guest_with(self.builder(), command).await
     }
 
     /// Like [`Access::run_as_guest`], for a command that concerns all nodes of a kind, wherever they run.
@@ -168,7 +172,7 @@ impl Access {
         &self,
         command: impl AsyncFnOnce(&Guest) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let guest = self.join(devts::closures::app("guest").state(()), Scope::Cluster).await?;
+        let guest = self.join(self.builder(), Scope::Cluster).await?;
         let checked = async |guest: &Guest| {
             if let Some(via) = &self.via {
                 let known = Nodes::of(guest).await?.list; // with the nodes that are down
@@ -183,23 +187,28 @@ impl Access {
         guest.run(checked).await
     }
 
-    /// Like [`Access::run_as_guest`], but joins with `app`, so that the guest can handle events.
-    pub(crate) async fn run_as_guest_with<S: Send + 'static>(
-        &self,
-        app: App<S>,
-        command: impl AsyncFnOnce(&Guest<S>) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
-        self.join(app, Scope::Instance).await?.run(command).await
+    /// Returns the builder of a guest without handlers.
+    pub(crate) fn builder(&self) -> Builder<GuestNode> {
+        devts::join(self.address.as_str(), GuestNode).guest()
     }
 
-    async fn join<S: Send + 'static>(&self, app: App<S>, scope: Scope) -> Result<Guest<S>, Failure> {
+    /// Like [`Access::run_as_guest`], for a guest to which the caller has added handlers.
+    pub(crate) async fn run_as_guest_with(
+        &self,
+        builder: Builder<GuestNode>,
+        command: impl AsyncFnOnce(&Guest) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        self.join(builder, Scope::Instance).await?.run(command).await
+    }
+
+    async fn join(&self, builder: Builder<GuestNode>, scope: Scope) -> Result<Guest, Failure> {
         let timeout = self.timeout();
         let mut local = probe_seeds(&self.address.to_seeds(), timeout)?;
         local.set_port(0); // let the OS pick a port
         let mut config = devts::Config::lan();
         config.join_timeout = timeout;
         config.request_timeout = timeout;
-        let mut joining = app.join(self.address.as_str()).guest().config(config);
+        let mut joining = builder.config(config);
         if let Some(name) = self.cluster_name()? {
             joining = joining.cluster(name);
         }
@@ -398,7 +407,7 @@ fn probe(seed: &str, timeout: Duration, found: &Sender<ProbeResult>) {
     }
 }
 
-impl<S: Send + 'static> Guest<S> {
+impl Guest {
     /// Runs the command, and leaves.
     async fn run(self, command: impl AsyncFnOnce(&Self) -> Result<(), Failure>) -> Result<(), Failure> {
         let result = command(&self).await;
@@ -408,7 +417,7 @@ impl<S: Send + 'static> Guest<S> {
     }
 }
 
-impl<S> Guest<S> {
+impl Guest {
     /// Runs a streaming command until the user presses Ctrl-C, stdout is closed, or the connection to the
     /// cluster is lost.
     pub(crate) async fn until_stopped(

@@ -39,8 +39,8 @@ struct Merged(Vec<Change>);
 /// Prints membership changes until the guest stops.
 ///
 /// With `by_node`, or as long as no instance has had several nodes, each change is printed immediately.
-pub(crate) async fn follow<S>(
-    guest: &Guest<S>,
+pub(crate) async fn follow(
+    guest: &Guest,
     mut changes: Membership,
     lines: &Lines,
     by_node: bool,
@@ -70,8 +70,8 @@ pub(crate) async fn follow<S>(
 }
 
 /// Returns the change to print for an event, if any.
-async fn receive<S>(
-    guest: &Guest<S>,
+async fn receive(
+    guest: &Guest,
     event: MembershipEvent,
     lines: &Lines,
 ) -> Result<Option<Change>, Failure> {
@@ -101,7 +101,7 @@ fn merge(held: &mut Vec<Merged>, change: Change) {
 }
 
 impl Change {
-    async fn of<S>(guest: &Guest<S>, event: &PeerEvent) -> Result<Option<Change>, Failure> {
+    async fn of(guest: &Guest, event: &PeerEvent) -> Result<Option<Change>, Failure> {
         let (change, style, member) = match event {
             PeerEvent::Joined(member) => ("joined", GOOD, member),
             PeerEvent::Rejoined(member) => ("returned", GOOD, member),

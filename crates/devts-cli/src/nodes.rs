@@ -34,7 +34,7 @@ pub(crate) struct Nodes {
 impl Nodes {
     /// Fetches the list from the first member that responds, starting with the member at ADDR. Falls back to
     /// the guest's own view, which contains only live members.
-    pub(crate) async fn of<S>(guest: &Guest<S>) -> Result<Nodes, Failure> {
+    pub(crate) async fn of(guest: &Guest) -> Result<Nodes, Failure> {
         let mut last = None;
         for member in guest.members().into_iter().take(MAX_QUERIED) {
             match guest.nodes_of(member).await {
@@ -47,7 +47,7 @@ impl Nodes {
         Ok(Nodes::new(guest, guest.id(), guest.view().iter().map(KnownNode::from).collect()))
     }
 
-    fn new<S>(guest: &Guest<S>, source: NodeId, mut list: Vec<KnownNode>) -> Nodes {
+    fn new(guest: &Guest, source: NodeId, mut list: Vec<KnownNode>) -> Nodes {
         list.retain(|node| node.id != guest.id() && (node.kind != GUEST || node.state == NodeState::Member));
         list.sort_by_key(|node| node.id);
         let names = Names::among(list.iter().map(|node| node.id));
@@ -103,7 +103,7 @@ impl Nodes {
     ///
     /// A process that restarts on the same port is a new node, so a match by address prefers members. A match
     /// by id is never discarded, even if that node is down.
-    pub(crate) fn find_members<S>(&self, guest: &Guest<S>, text: &str) -> Result<Vec<&KnownNode>, Failure> {
+    pub(crate) fn find_members(&self, guest: &Guest, text: &str) -> Result<Vec<&KnownNode>, Failure> {
         let view = guest.view();
         let mut found = self.matching(text)?;
         let is_member = |node: &&KnownNode| view.member(node.id).is_some();
@@ -207,7 +207,7 @@ fn is_id(id: NodeId, text: &str) -> bool {
     text.strip_prefix('n').unwrap_or(text) == number || (is_prefix && digits.starts_with(text))
 }
 
-impl<S> Guest<S> {
+impl Guest {
     /// Resolves the name of a node or instance to at least one member. Defaults to the members at ADDR.
     pub(crate) async fn resolve(&self, name: Option<&str>) -> Result<Vec<KnownNode>, Failure> {
         match name {

@@ -5,8 +5,8 @@ use crate::changes;
 use crate::failure::Failure;
 use crate::json_value::{JsonValue, to_hex};
 use crate::output::{Lines, one_line};
-use devts::Bytes;
-use devts::closures::{Cx, State};
+use devts::NodeId;
+use devts::__private::handle_by_name;
 use devts::codecs::Codec;
 use devts::remote::Names;
 use serde::Serialize;
@@ -43,11 +43,11 @@ struct Emitted {
 }
 
 impl Emitted {
-    fn new(event: String, bytes: &[u8], cx: &Cx) -> Emitted {
-        let value = if cx.codec() == Codec::Cbor { cx.codec().decode(bytes).ok() } else { None };
+    fn new(event: String, from: NodeId, codec: Codec, bytes: &[u8]) -> Emitted {
+        let value = if codec == Codec::Cbor { codec.decode(bytes).ok() } else { None };
         let bytes = value.is_none().then(|| to_hex(&hide_session_ids(bytes)));
-        let name = Names::among([cx.from()]).of(cx.from()).to_string();
-        Emitted { event, from: cx.from().to_string(), value, bytes, name }
+        let name = Names::among([from]).of(from).to_string();
+        Emitted { event, from: from.to_string(), value, bytes, name }
     }
 }
 
@@ -78,20 +78,19 @@ impl fmt::Display for Emitted {
 impl Watch {
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let lines = Arc::new(Lines::new(self.access.json));
-        let mut app = devts::closures::app("guest").state(());
+        let mut builder = self.access.builder();
         for name in &self.events {
             let event = name.clone();
             let lines = lines.clone();
-            app = app.on_named(name, move |_: State<()>, bytes: Bytes, cx: Cx| {
-                lines.print(&Emitted::new(event.clone(), &bytes, &cx));
-                std::future::ready(())
-            });
+            handle_by_name(&mut builder, name.clone(), move |from, codec, bytes| {
+ lines.print(&Emitted::new(event.clone(), from, codec, bytes));
+ });
         }
         let follow = async |guest: &Guest| {
             let changes = changes::follow(guest, guest.membership(), &lines, self.nodes || self.access.json);
             guest.until_stopped(Some(&lines), changes).await
         };
-        self.access.run_as_guest_with(app, follow).await
+        self.access.run_as_guest_with(builder, follow).await
     }
 }
 

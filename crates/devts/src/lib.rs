@@ -250,13 +250,6 @@ pub use devts_tokio::Tokio;
 // The modules below only group re-exports. Their names avoid those of popular crates, such as `futures` and
 // `config`, because `use devts::*` would make paths into those crates ambiguous.
 
-/// Implement [`Node`] instead. These items build a node from closures, starting with [`app`].
-#[doc(hidden)]
-pub mod closures {
-    pub use crate::start::app::{App, AppNode, Cx, NewApp, app};
-    pub use crate::start::state_slot::State;
-}
-
 /// Encodings of events and state, and support for schema evolution.
 ///
 /// Events use the compact postcard format by default, in which any change to the fields requires a new
@@ -386,6 +379,7 @@ pub mod __private {
     pub use crate::error::UnusableState;
     pub use crate::process::settings::DEFAULT_PORT;
     pub use crate::queues::overload::{Overload, Waiting};
+    pub use crate::start::by_name::handle_by_name;
     pub use crate::start::single::wait_for_unlisted_peers;
     pub use crate::sync::erased::ErasedFuture;
     pub use crate::sync::scope::Scope;

@@ -7,7 +7,6 @@ mod common;
 
 use common::cut::Cable;
 use common::{Note, ledger, life, pki, until};
-use devts::closures::{Cx, State};
 use devts::rt::{BoxFuture, Listener, Stream, Transport};
 use devts::{Cluster, Event, Node, NodeId};
 use devts_fixtures::{forward, with_world};
@@ -122,7 +121,7 @@ fn the_log_has_one_line_for_each_membership_change() {
             assert_eq!(logged(&format!("{at_first} member {two} left: ledger {b}")), 1);
             // The kind comes from the peer, so a line break in it must not start a new log line.
             let with_line_break =
-                devts::closures::app("x\nleft y").state(()).join(first.address()).runtime(runtime.clone());
+                devts::join(first.address(), WithLineBreak).runtime(runtime.clone());
             let with_line_break = with_line_break.must_join().await.unwrap();
             until(&runtime, async || first.view().len() == 2).await;
             let third = &with_line_break.id().to_string()[..4];
@@ -446,17 +445,28 @@ fn isolated_node_logs_its_seed_addresses_once_per_hour() {
     });
 }
 
+struct WithLineBreak;
+
+impl Node for WithLineBreak {
+    fn kind() -> &'static str { "x\nleft y" }
+
+    fn events(_: &mut devts::handlers::Events<Self>) {}
+}
+
+struct Failing;
+
+#[devts::node("failing")]
+impl Node for Failing {
+#[on] fn note(&mut self, Note(number): Note) -> devts::Result { Err(devts::Error::msg(format!("no account {number}"))) }
+}
+
 /// Covers a handler that fails for every event, and a metrics scraper that connects to the cluster port.
 #[test]
 fn repeated_problems_are_logged_once_per_hour() {
     capture_log();
     with_world(1, async |world| {
         let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
-        let app =
-            devts::closures::app("failing").state(()).on(async |_: State<()>, Note(number): Note, _: Cx| {
-                Err::<(), _>(devts::Error::msg(format!("no account {number}")))
-            });
-        let node = app.join(()).node_id(NodeId::new(0xFA11).unwrap()).runtime(runtime.clone()).await.unwrap();
+        let node = devts::join((), Failing).node_id(NodeId::new(0xFA11).unwrap()).runtime(runtime.clone()).await.unwrap();
         for number in 0..700 {
             node.send(node.id(), Note(number)).await.unwrap();
             let mut scraper = runtime.transport().connect(node.address()).await.unwrap();
@@ -553,17 +563,22 @@ fn file_descriptor_exhaustion_is_logged_once() {
 #[event("test.block", reply = ())]
 struct Block;
 
+struct Blocked;
+
+#[devts::node("blocked")]
+impl Node for Blocked {
+#[on] fn block(&mut self, _: Block) {
+#[allow(clippy::disallowed_methods, reason = "the handler must block its thread")]
+std::thread::sleep(Duration::from_millis(1100)); }
+}
+
 /// The driver shares the thread with the handler, so it can only notice the slow turn afterwards.
 #[test]
 fn handler_that_blocks_the_only_thread_is_logged() {
     capture_log();
     common::tokio_current_thread(|runtime| {
         Box::pin(async move {
-            let app = devts::closures::app("blocked").state(()).on(async |_: State<()>, _: Block, _: Cx| {
-                #[allow(clippy::disallowed_methods, reason = "the handler must block its thread")]
-                std::thread::sleep(Duration::from_millis(1100));
-            });
-            let app = app.join(()).runtime(runtime.clone()).await.unwrap();
+            let app = devts::join((), Blocked).runtime(runtime.clone()).await.unwrap();
             app.request(app.id(), Block).await.unwrap();
             until_logged(&runtime, |line| line.contains("slow turn: `test.block` blocked its thread")).await;
             assert!(app.counted().slow_turns > 0);
@@ -652,8 +667,7 @@ fn missing_handler_warning_is_limited_to_direct_sends_and_related_events() {
     common::tokio(|runtime| {
         Box::pin(async move {
             let first = ledger(&runtime, ()).await.unwrap();
-            let app = devts::closures::app("shop").state(()).on(async |_: State<()>, _: Block, _: Cx| ());
-            let shop = app.join(first.address()).runtime(runtime.clone()).must_join().await.unwrap();
+            let shop = devts::join(first.address(), Blocked).runtime(runtime.clone()).must_join().await.unwrap();
             let warned = |event: &str| {
                 let node = &shop.id().to_string()[..4];
                 let start = format!("WARN devts::node node {node}: no handler for event `{event}`");

@@ -4,8 +4,7 @@
 #![allow(clippy::disallowed_types, reason = "OpenTelemetry writes headers into a `HashMap`")]
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
-use devts::closures::{Cx, State};
-use devts::{Event, block_on};
+use devts::{Event, Node, block_on};
 use opentelemetry::propagation::TextMapPropagator;
 use opentelemetry::trace::{TraceContextExt, TraceId, TracerProvider};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
@@ -60,13 +59,19 @@ fn subscribe() {
 #[event("test.ask", reply = ())]
 struct Ask;
 
+struct Logging;
+
+#[devts::node("logging")]
+impl Node for Logging {
+#[on] fn ask(&mut self, _: Ask) { log::info!("handled"); }
+}
+
 #[test]
 fn log_lines_become_events_and_handlers_and_requests_have_spans() {
     subscribe();
-    let handled = async |_: State<()>, _: Ask, _: Cx| log::info!("handled");
     let nodes = block_on(async {
-        let one = devts::closures::app("one").state(()).on(handled).join(()).await.unwrap();
-        let two = devts::closures::app("two").state(()).concurrent(2).on(handled).join(one.address());
+        let one = devts::join((), Logging).await.unwrap();
+        let two = devts::join(one.address(), Logging);
         let two = two.must_join().await.unwrap();
         one.request(two.id(), Ask).await.unwrap();
         two.request(one.id(), Ask).await.unwrap();
@@ -91,12 +96,18 @@ fn log_lines_become_events_and_handlers_and_requests_have_spans() {
 #[event("test.poll", background)]
 struct Poll;
 
+struct Polled;
+
+#[devts::node("polled")]
+impl Node for Polled {
+#[on] fn poll(&mut self, _: Poll) {}
+}
+
 #[test]
 fn background_events_have_debug_spans_outside_of_a_trace() {
     subscribe();
     let outcome = block_on(async {
-        let app = devts::closures::app("polled").state(()).on(async |_: State<()>, _: Poll, _: Cx| {});
-        let node = app.join(()).await?;
+        let node = devts::join((), Polled).await?;
         node.send(node.id(), Poll).await?;
         // This subscriber enables `DEBUG`, so even this request starts a trace, which its handler continues.
         node.request(node.id(), Poll).await?;
@@ -131,17 +142,21 @@ fn note_trace() {
     TRACES.lock().unwrap().push(trace_of(&Span::current()));
 }
 
+struct Traced;
+
+#[devts::node("traced")]
+impl Node for Traced {
+#[on] fn ask(&mut self, _: Ask) { note_trace(); }
+
+#[on] fn done(&mut self, _: Done) { note_trace(); }
+}
+
 #[test]
 fn handlers_on_other_nodes_continue_the_trace() {
     subscribe();
     let outcome = block_on(async {
-        let app = |kind| {
-            let app =
-                devts::closures::app(kind).state(()).on(async |_: State<()>, _: Ask, _: Cx| note_trace());
-            app.on(async |_: State<()>, _: Done, _: Cx| note_trace())
-        };
-        let one = app("one").join(()).await?;
-        let two = app("two").join(one.address()).must_join().await?;
+        let one = devts::join((), Traced).await?;
+        let two = devts::join(one.address(), Traced).must_join().await?;
         let refused = async {
             let large = || Large(vec![0; 17 << 20].into());
             one.emit(large()).await.is_err() && one.send(two.id(), large()).await.is_err()

@@ -82,7 +82,14 @@ fn top_fits_on_the_screen() {
 /// A node's kind is chosen by the peer, so it may contain escape sequences.
 #[test]
 fn control_characters_in_table_cells_are_escaped() {
-    let member = Member::of(devts::closures::app("注文\n\x1b[2J").state(()).join(()));
+    struct Odd;
+    impl devts::Node for Odd {
+        fn kind() -> &'static str {
+            "注文\n\x1b[2J"
+        }
+        fn events(_: &mut devts::handlers::Events<Odd>) {}
+    }
+    let member = Member::of(devts::join((), Odd));
     let list = shown(80, "xterm", false, &["members", &member.port()]);
     assert!(list.lines().nth(1).unwrap().contains("  注文\\n\\u{1b}[2J  127.0.0.1:"), "{list}");
     assert_eq!(list.lines().count(), 2, "{list}");

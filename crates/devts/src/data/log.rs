@@ -116,12 +116,6 @@ impl Log {
         });
     }
 
-    /// Notes that a concurrent handler has emitted this event. It may be handling a peer's event, whatever
-    /// dispatch is doing by now.
-    pub(crate) fn emitted_concurrently(&self, number: u64) {
-        lock(&self.buffer).last_reaction = number;
-    }
-
     /// Records events of a peer after they have been handled, and marks the events that their handlers
     /// emitted as reactions.
     ///

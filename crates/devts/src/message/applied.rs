@@ -46,7 +46,7 @@ pub(crate) enum UnappliedCause {
     Gap,
     /// Some of the events were not applied, and the member cannot tell which.
     Unknown,
-    /// The concurrent handlers of some of the events have not returned yet.
+    /// Only 0.1.6 sends this, and it counts as `Unknown`. The variant is part of the schema on the wire.
     Running,
 }
 

@@ -1,16 +1,15 @@
 //! The events that dispatch has moved past, although their handlers have not succeeded.
 //!
 //! An event set counts such events as handled, because they are never delivered again. An emitter that waits
-//! with `everywhere` must still learn of them. Nothing is recorded for an event whose handler succeeds in its
-//! turn.
+//! with `everywhere` must still learn of them. Nothing is recorded for an event whose handler succeeds.
 
 use crate::message::applied::{Unapplied, UnappliedCause};
 use crate::sync::lock;
 use devts_proto::Life;
 use devts_proto::sorted::SortedMap;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 
 /// The number of ranges of failed events that are kept for each origin. Beyond it, the oldest two are merged,
 /// and the events between them can no longer be confirmed.
@@ -23,18 +22,13 @@ pub(crate) type EventId = (Life, u64);
 pub(crate) struct Outcomes {
     /// The sequence number of the first event of the batch that dispatch is handling.
     batch_start: AtomicU64,
-    origins: Arc<Origins>,
+    origins: Mutex<SortedMap<Life, Origin>>,
 }
-
-#[derive(Debug, Default)]
-struct Origins(Mutex<SortedMap<Life, Origin>>);
 
 #[derive(Debug, Default)]
 struct Origin {
     /// In the order in which the handlers failed.
     failed: VecDeque<Unapplied>,
-    /// The events whose concurrent handlers are running. `App::concurrent` bounds their number.
-    running: BTreeSet<u64>,
 }
 
 impl Origin {
@@ -70,61 +64,18 @@ impl Outcomes {
     }
 
     pub(crate) fn failed(&self, (origin, number): EventId) {
-        lock(&self.origins.0).entry(origin).or_default().add_failure(number);
+        lock(&self.origins).entry(origin).or_default().add_failure(number);
     }
 
-    /// Records that the handler of an event keeps running after its turn.
-    pub(crate) fn running(&self, event: EventId) -> RunningHandler {
-        let (origin, number) = event;
-        lock(&self.origins.0).entry(origin).or_default().running.insert(number);
-        RunningHandler { origins: self.origins.clone(), event, has_succeeded: false }
-    }
-
-    /// Returns the ranges of failed and running events that overlap `first..=last`.
+    /// Returns the ranges of failed events that overlap `first..=last`.
     pub(crate) fn unapplied(&self, origin: Life, first: u64, last: u64) -> Vec<Unapplied> {
-        let origins = lock(&self.origins.0);
-        let Some(Origin { failed, running }) = origins.get(&origin) else { return Vec::new() };
-        let mut running = running.iter().copied().filter(|number| (first..=last).contains(number));
-        let running = running.next().map(|oldest| Unapplied {
-            first: oldest,
-            last: running.next_back().unwrap_or(oldest),
-            cause: UnappliedCause::Running,
-        });
-        failed
-            .iter()
-            .filter(|range| range.first <= last && first <= range.last)
-            .copied()
-            .chain(running)
-            .collect()
+        let origins = lock(&self.origins);
+        let failed = origins.get(&origin).into_iter().flat_map(|origin| &origin.failed);
+        failed.filter(|range| range.first <= last && first <= range.last).copied().collect()
     }
 
     pub(crate) fn forget(&self, origin: Life) {
-        lock(&self.origins.0).remove(&origin);
-    }
-}
-
-/// Marks an event as running. If it is dropped before [`RunningHandler::succeed`], the event has failed.
-pub(crate) struct RunningHandler {
-    origins: Arc<Origins>,
-    event: EventId,
-    has_succeeded: bool,
-}
-
-impl RunningHandler {
-    pub(crate) fn succeed(mut self) {
-        self.has_succeeded = true;
-    }
-}
-
-impl Drop for RunningHandler {
-    fn drop(&mut self) {
-        let (origin, number) = self.event;
-        if let Some(origin) = lock(&self.origins.0).get_mut(&origin) {
-            origin.running.remove(&number);
-            if !self.has_succeeded {
-                origin.add_failure(number);
-            }
-        }
+        lock(&self.origins).remove(&origin);
     }
 }
 

@@ -243,11 +243,7 @@ impl Core {
     ) -> Result<(bool, u64), Refused> {
         let (is_first, number, encoded) = outbox.emit(ty, event, to_self, caller)?;
         if let Some(log) = &self.log {
-            let turn = turn::current(self);
-            log.emitted(number, encoded, turn.map(|_| !to_self));
-            if turn.is_some_and(|turn| turn.concurrent) {
-                log.emitted_concurrently(number);
-            }
+            log.emitted(number, encoded, turn::current(self).map(|_| !to_self));
         }
         if to_self {
             // Queued under the outbox lock, so that this node handles its own events in sequence order.

@@ -18,8 +18,8 @@ use std::time::Duration;
 pub(crate) struct TurnMarker {
     /// The address of the node's core, which is unique while the node exists.
     core: usize,
-    /// Whether this is a handler that runs concurrently with the node's other handlers.
-    pub(crate) concurrent: bool,
+    /// Whether a turn is polling a future that it will not wait for.
+    is_detached: bool,
     /// The task id if a spawned task is running, or `None` if a handler, hook or closure is.
     pub(crate) task: Option<u64>,
 }
@@ -30,13 +30,13 @@ thread_local! {
 
 impl TurnMarker {
     pub(crate) fn new(core: &Core) -> TurnMarker {
-        TurnMarker { core: std::ptr::from_ref(core).addr(), concurrent: false, task: None }
+        TurnMarker { core: std::ptr::from_ref(core).addr(), is_detached: false, task: None }
     }
 
-    /// Returns the mark for a handler that runs concurrently with others. Like any handler, it must not wait
-    /// for capacity. Unlike other handlers, it may send requests to its own node.
-    pub(crate) fn concurrent(core: &Core) -> TurnMarker {
-        TurnMarker { concurrent: true, ..TurnMarker::new(core) }
+    /// Returns the mark for a future that a turn polls once, and then leaves to a task. Like the turn, it
+    /// must not wait for capacity, but its requests cannot deadlock the node.
+    pub(crate) fn detached(core: &Core) -> TurnMarker {
+        TurnMarker { is_detached: true, ..TurnMarker::new(core) }
     }
 }
 
@@ -46,11 +46,10 @@ pub(crate) fn current(core: &Core) -> Option<TurnMarker> {
     on_thread(core).filter(|mark| mark.task.is_none())
 }
 
-/// Returns whether the node's other turns have to wait while the caller waits. They do not for the handlers
-/// of a `.concurrent` app.
+/// Returns whether the node's other turns have to wait while the caller waits.
 #[inline]
 pub(crate) fn blocks_node(core: &Core) -> bool {
-    current(core).is_some_and(|mark| !mark.concurrent)
+    current(core).is_some_and(|mark| !mark.is_detached)
 }
 
 /// Returns the mark of the current thread, if it is running a handler, hook, closure or spawned task of this

@@ -43,9 +43,9 @@ use std::time::Duration;
 pub fn join<N: Node>(seeds: impl ToSeeds, node: N) -> Builder<N> {
     let mut events = Events::new();
     N::events(&mut events);
-    let mut builder = Builder::new(seeds.to_seeds(), node, N::kind().to_string(), events);
-    builder.options.default_events_from = N::EVENTS_FROM;
-    builder
+    let mut options = Options::new(seeds.to_seeds(), N::kind().to_string());
+    options.default_events_from = N::EVENTS_FROM;
+    Builder { node, events, turns: None, options, starter: Box::new(start_alone) }
 }
 
 /// The options of a node that is about to join a cluster. Created by [`Process::join`](crate::Process::join).
@@ -92,7 +92,7 @@ pub fn join<N: Node>(seeds: impl ToSeeds, node: N) -> Builder<N> {
 #[must_use = "the node does not join until this is awaited"]
 pub struct Builder<N> {
     node: N,
-    events: Events<N>,
+    pub(super) events: Events<N>,
     pub(crate) turns: Turns<N>,
     pub(crate) options: Options,
     starter: Starter,
@@ -117,11 +117,6 @@ impl<N> fmt::Debug for Builder<N> {
 
 /// # Identity and data
 impl<N: Node> Builder<N> {
-    pub(crate) fn new(seeds: Vec<String>, node: N, kind: String, events: Events<N>) -> Builder<N> {
-        let starter: Starter = Box::new(start_alone);
-        Builder { node, events, turns: None, options: Options::new(seeds, kind), starter }
-    }
-
     pub(crate) fn started_by(self, starter: Starter) -> Builder<N> {
         Builder { starter, ..self }
     }

@@ -8,8 +8,8 @@
 //! 4. [`joining`] waits until the node is a member and has its state, including the [`confirmed_events`].
 
 pub(crate) mod admission;
-pub(crate) mod app;
 pub(crate) mod builder;
+pub(crate) mod by_name;
 mod confirmed_events;
 mod founding;
 mod identity;
@@ -23,7 +23,6 @@ mod recovery;
 pub(crate) mod seeds;
 pub(crate) mod single;
 pub(crate) mod skip;
-pub(crate) mod state_slot;
 mod store_options;
 mod supervise;
 pub(crate) mod unjoined;

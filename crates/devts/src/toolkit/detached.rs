@@ -29,5 +29,5 @@ use futures_util::FutureExt;
 /// }
 /// ```
 pub fn poll_detached<F: Future + Unpin>(cluster: &Cluster, future: &mut F) -> Option<F::Output> {
-    turn::marked(TurnMarker::concurrent(&cluster.core), || future.now_or_never())
+    turn::marked(TurnMarker::detached(&cluster.core), || future.now_or_never())
 }

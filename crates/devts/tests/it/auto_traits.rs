@@ -7,7 +7,7 @@
 
 use devts::stats::{NodeCounters, Stats, StatsError};
 use devts::why::{Why, WhyError};
-use devts::{closures::*, codecs::*, errors::*, handlers::*, membership::*, operations::*};
+use devts::{codecs::*, errors::*, handlers::*, membership::*, operations::*};
 use devts::{data, remote, security::*, settings::*, stats, why, *};
 use devts_fixtures::nodes::Quiet;
 use serde::{Deserialize, Serialize};
@@ -27,10 +27,10 @@ macro_rules! assert_types {
 }
 
 assert_types! { is_plain:
-    Answer<u8>, AppNode<u8>, Bytes, Cbor<u8>, ChannelError, Codec, CodecError, Config, ConfigError,
+    Answer<u8>, Bytes, Cbor<u8>, ChannelError, Codec, CodecError, Config, ConfigError,
     DecodeError, Deferred<u8>, EmitError<Ping>, FeedItem<u8>, Gap, Incompatible, InfoError, Member,
     Membership, NodeCounters,
-    MembershipEvent, Named<u8>, NewApp, NotLoopback, OnMinority, OnPanic, Peer, PeerEvent, Profile, RequestError,
+    MembershipEvent, Named<u8>, NotLoopback, OnMinority, OnPanic, Peer, PeerEvent, Profile, RequestError,
     NoSecurity, SendError<Ping>, State<u8>, Stats, StatsError, StopError, TableError, TurnError, Unsent<Ping>,
     View, Why, WhyError,
     data::Belongs, data::Found, data::Identity, data::Owner,
@@ -41,7 +41,7 @@ assert_types! { is_plain:
 }
 
 assert_types! { is_shared:
-    App<u8>, Certificates, CertificateError, Channel<u8, u8>, Cluster, Context<Quiet>, Cx, Delivered<'_, Ping>,
+    Certificates, CertificateError, Channel<u8, u8>, Cluster, Context<Quiet>, Delivered<'_, Ping>,
     Error, Events<Quiet>, Feed<u8>, JoinError, KeyError, Keyring, NoRuntime, NodeHandle<Quiet>,
     Open<'_, Ping, u8, u8>, Protection, Rejected, Reply<u8>, SendEvent<'_, Ping>, StopGuard, Task,
     data::Checkpoint, data::DataError, data::Journal,
@@ -56,12 +56,10 @@ fn send_sync(_: impl IntoFuture<IntoFuture: Send + Sync>) {}
 fn futures_of_a_node(node: &NodeHandle<Quiet>, id: NodeId) {
     send(devts::ctrl_c());
     send(devts::join((), Quiet));
-    send_sync(devts::run_until(async {}, [node]));
     send_sync(node.with(|_, _| 1));
     send_sync(node.call(|_, _| Box::pin(async { 1 })));
     send_sync(node.stop());
     send_sync(node.stopped());
-    send_sync(node.run_until(async {}));
     send(node.sleep(Duration::ZERO));
     send_sync(node.why(id));
     send_sync(node.stats());
@@ -74,7 +72,7 @@ fn futures_of_a_node(node: &NodeHandle<Quiet>, id: NodeId) {
     send(node.echo(id, Bytes::default()));
 }
 
-fn futures_of_a_turn(cx: &Context<Quiet>, app: &Cx, channel: &Channel<u8, u8>) {
+fn futures_of_a_turn(cx: &Context<Quiet>, app: &channel: &Channel<u8, u8>) {
     send(cx.unblock(|| 1));
     send(app.unblock(|| 1));
     send_sync(channel.send(1));

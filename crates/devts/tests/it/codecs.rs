@@ -3,7 +3,6 @@
 #![allow(clippy::needless_update, reason = "only one of the generated reply types has more fields")]
 
 use crate::common::{ArcRuntime, stop, until};
-use devts::closures::{Cx, State};
 use devts::codecs::Cbor;
 use devts::errors::{JoinError, RequestError};
 use devts::handlers::Rejected;
@@ -149,16 +148,16 @@ impl From<Note1> for Note {
     }
 }
 
+struct Notes(Vec<u8>);
+
+#[devts::node("notes")]
+impl Node for Notes {
+#[on] fn note(&mut self, Note { number }: Note) -> (u8, String) { self.0.push(number); (number, format!("{:?}", self.0)) }
+}
+
 /// A reply is encoded with the same codec as its request.
 async fn a_newer_version_may_have_another_codec(runtime: ArcRuntime) {
-    let notes = async |mut all: State<Vec<u8>>, Note { number }: Note, _: Cx| {
-        all.push(number);
-        (number, format!("{:?}", *all))
-    };
-    let app = devts::closures::app("notes")
-        .state(Vec::new())
-        .on(notes)
-        .join(())
+    let app = devts::join((), Notes(Vec::new()))
         .runtime(runtime.clone())
         .await
         .unwrap();
@@ -267,11 +266,16 @@ struct Area {
     area: i128,
 }
 
+struct Steps(u8);
+
+#[devts::node("steps")]
+impl Node for Steps {
+#[on] fn step(&mut self, _: Step) { self.0 += 1; }
+}
+
 /// The sender must get an error, because the receivers would otherwise decode a different value.
 async fn events_that_do_not_round_trip_are_not_sent(runtime: ArcRuntime) {
-    let steps =
-        devts::closures::app("steps").state(0u8).on(async |mut steps: State<u8>, _: Step, _: Cx| *steps += 1);
-    let steps = steps.join(()).runtime(runtime.clone()).await.unwrap();
+    let steps = devts::join((), Steps(0)).runtime(runtime.clone()).await.unwrap();
     let other =
         devts::join(steps.address(), Old::default()).runtime(runtime.clone()).must_join().await.unwrap();
     for node in [&*other, &*steps] {
@@ -421,11 +425,15 @@ mod skipping {
     }
 }
 
+struct Lines;
+
+#[devts::node("lines")]
+impl Node for Lines {
+#[on] fn line(&mut self, line: Line) -> Line { Line { note: line.note.replace('x', ""), ..line } }
+}
+
 async fn values_that_omit_a_required_field_are_not_sent(runtime: ArcRuntime) {
-    let lines = devts::closures::app("lines")
-        .state(())
-        .on(async |_: State<()>, line: Line, _: Cx| Line { note: line.note.replace('x', ""), ..line });
-    let lines = lines.join(()).runtime(runtime.clone()).await.unwrap();
+    let lines = devts::join((), Lines).runtime(runtime.clone()).await.unwrap();
     let other = devts::join(lines.address(), Old::default()).runtime(runtime.clone()).must_join();
     let other = other.await.unwrap();
     let line = |note: &str| Line { count: 1, note: note.into() };

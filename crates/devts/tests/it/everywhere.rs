@@ -2,7 +2,6 @@
 
 use crate::common::gate::gate;
 use crate::common::{ArcRuntime, Page, until};
-use devts::closures::{Cx, State, app};
 use devts::errors::{EverywhereError, UnconfirmedReason as Reason};
 use devts::settings::OnPanic;
 use devts::{Builder, Cluster, Config, Context, Error, Event, Node, NodeHandle, NodeId, Result};
@@ -24,8 +23,7 @@ in_virtual_time!(
     wait_fails_when_its_node_stops,
     panic_fails_only_its_own_event,
     failed_handler_of_a_node_type_does_not_confirm,
-    failed_or_undecodable_event_of_an_app_does_not_confirm,
-    concurrent_handler_confirms_only_when_it_has_succeeded,
+    failed_or_undecodable_event_does_not_confirm,
     member_without_a_handler_does_not_confirm,
     snapshot_confirms_an_event_and_a_gap_does_not,
     member_that_joins_during_the_wait_does_not_block_it,
@@ -221,39 +219,34 @@ struct Note<T: Serialize + serde::de::DeserializeOwned + Send + 'static> {
     value: T,
 }
 
-async fn failed_or_undecodable_event_of_an_app_does_not_confirm(runtime: ArcRuntime) {
+struct Picky;
+
+#[devts::node("sum")]
+impl Node for Picky {
+#[on] fn note(&mut self, _: Note<u8>) {}
+
+#[on] fn change(&mut self, change: Change) -> Result { match change { Change::Add(_) => Ok(()), _ => Err(Error::msg("refused")) } }
+}
+
+async fn failed_or_undecodable_event_does_not_confirm(runtime: ArcRuntime) {
     let [first] = sums(&runtime).await;
-    let picky = app("sum").state(()).on(async |_: State<()>, _: Note<u8>, _: Cx| {}).on(
-        async |_: State<()>, change: Change, _: Cx| match change {
-            Change::Add(_) => Ok(()),
-            _ => Err(Error::msg("refused")),
-        },
-    );
-    let picky = add(&runtime, &first, picky.join(first.address())).await;
+    let picky = add(&runtime, &first, devts::join(first.address(), Picky)).await;
     check_fails_alone(&first, picky.id(), Change::Fail).await;
     let note = |value: u32| devts::codecs::Named::<_, ()>::new("sum.note", Note { value }).unwrap();
     first.emit(note(1)).everywhere().await.unwrap();
     assert_eq!(unconfirmed(first.emit(note(1000)).everywhere().await), [(picky.id(), Reason::Failed)]);
 }
 
-async fn concurrent_handler_confirms_only_when_it_has_succeeded(runtime: ArcRuntime) {
-    let [first] = sums(&runtime).await;
-    let total = Arc::new(AtomicU64::new(0));
-    let handler = async |total: State<Arc<AtomicU64>>, change: Change, cx: Cx| {
-        cx.sleep(SECOND).await;
-        let Change::Add(number) = change else { return Err(Error::msg("refused")) };
-        total.fetch_add(number, Relaxed);
-        Ok(())
-    };
-    let slow = app("sum").state(total.clone()).concurrent(8).on(handler).join(first.address());
-    let slow = add(&runtime, &first, slow).await;
-    check_fails_alone(&first, slow.id(), Change::Fail).await;
-    assert_eq!(total.load(Relaxed), 3);
+struct Deaf;
+
+#[devts::node("sum")]
+impl Node for Deaf {
+
 }
 
 async fn member_without_a_handler_does_not_confirm(runtime: ArcRuntime) {
     let [first] = sums(&runtime).await;
-    let deaf = add(&runtime, &first, app("sum").state(()).join(first.address())).await;
+    let deaf = add(&runtime, &first, devts::join(first.address(), Deaf)).await;
     assert_eq!(unconfirmed(first.emit(Change::Add(1)).everywhere().await), [(deaf.id(), Reason::NoHandler)]);
 }
 

@@ -8,7 +8,7 @@ mod common;
 
 mod admission;
 mod advertised_names;
-mod apps;
+mod by_name;
 mod auto_address;
 mod auto_traits;
 mod bad_data;

@@ -1,8 +1,7 @@
 //! Tests that CPU-bound handlers yield on a single-threaded runtime, where the driver and its heartbeats
 //! share their thread. Runs in virtual time, which each handler advances.
 
-use devts::Event;
-use devts::closures::{Cx, State};
+use devts::{Event, Node};
 use devts::rt::{BoxFuture, Runtime, Transport};
 use devts_fixtures::{forward, with_world};
 use devts_sim::Machine;
@@ -49,23 +48,31 @@ impl Runtime for Busy {
 #[event("test.work")]
 struct Work(u32, Vec<u8>);
 
+struct Worker(Busy);
+
+#[devts::node("busy")]
+impl Node for Worker {
+#[on] fn work(&mut self, Work(time, _): Work) { self.0.worked.fetch_add(time.into(), SeqCst); }
+}
+
+struct Emitter;
+
+#[devts::node("emitter")]
+impl Node for Emitter {
+
+}
+
 /// Handles one event per entry of `times`, and returns the longest time without a yield, in milliseconds.
 fn longest_wait(times: &[u32], to_itself: bool) -> u64 {
     with_world(1, async |world| {
         let machine = world.machine("n1");
         let busy = Busy { machine: machine.clone(), worked: Arc::default(), longest: Arc::default() };
-        let handle = async |busy: State<Busy>, Work(time, _): Work, _: Cx| {
-            busy.worked.fetch_add(time.into(), SeqCst);
-        };
-        let node = devts::closures::app("busy")
-            .state(busy.clone())
-            .on(handle)
-            .join(())
+        let node = devts::join((), Worker(busy.clone()))
             .runtime(busy.clone())
             .await
             .unwrap();
         let emitter =
-            devts::closures::app("emitter").state(()).join(node.address()).must_join().runtime(machine);
+            devts::join(node.address(), Emitter).must_join().runtime(machine);
         let emitter = emitter.await.unwrap();
         for time in times {
             match to_itself {
@@ -86,7 +93,7 @@ fn driver_detects_slow_turns_even_if_its_timer_never_fires() {
     with_world(1, async |world| {
         let machine = world.machine("n1");
         let busy = Busy { machine, worked: Arc::default(), longest: Arc::default() };
-        let node = devts::closures::app("busy").state(()).join(()).runtime(busy.clone()).await.unwrap();
+        let node = devts::join((), Emitter).runtime(busy.clone()).await.unwrap();
         let turn = async { node.call(|_, _| Box::pin(pending::<()>())).await };
         let checks = async {
             let end = world.now() + Duration::from_millis(500);

@@ -229,6 +229,13 @@ async fn a_restore_that_panics_fails_the_join(runtime: ArcRuntime) {
     stop([node]).await;
 }
 
+struct Unrelated;
+
+#[devts::node("other")]
+impl Node for Unrelated {
+
+}
+
 /// The third node's first welcome message is lost. Its second welcome lists the fourth node, whose own
 /// welcome lists the third. Each therefore has the other as a donor, although neither has a state.
 #[test]
@@ -238,10 +245,8 @@ fn simultaneous_first_joiners_do_not_wait_for_each_other() {
     let far = |to, millis| Fault::slow(MachineId(2), MachineId(to), Duration::from_millis(millis));
     let joined = world.block_on(async {
         let first =
-            devts::closures::app("other").state(()).join(()).runtime(machines[0].clone()).await.unwrap();
-        let second = devts::closures::app("other")
-            .state(())
-            .join(first.address())
+            devts::join((), Unrelated).runtime(machines[0].clone()).await.unwrap();
+        let second = devts::join(first.address(), Unrelated)
             .runtime(machines[1].clone())
             .await
             .unwrap();

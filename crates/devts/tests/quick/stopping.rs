@@ -1,11 +1,10 @@
 //! Tests stopping a node: queued turns still run, later calls fail, and no task is left behind.
 
 use crate::common::{ArcRuntime, Count, Ledger, Note, ledger, ledgers, stop, until};
-use devts::closures::{Cx, State};
 use devts::errors::{RequestError, SendError, StopError, TurnError};
 use devts::handlers::{Deferred, Reply};
 use devts::rt::{BoxFuture, Runtime, Transport};
-use devts::{Config, Context, Event, Node, NodeHandle, NodeId};
+use devts::{Config, Context, Event, Node, NodeHandle, NodeId, Process};
 use devts_fixtures::forward;
 use futures_util::future::{join, join_all, join3};
 use serde::{Deserialize, Serialize};
@@ -28,7 +27,6 @@ on_every_runtime!(
 );
 
 in_virtual_time!(
-    a_stop_waits_for_concurrent_turns,
     stop_waits_for_deferred_replies_to_accepted_requests,
     stop_gives_up_on_deferred_replies_at_its_timeout,
 );
@@ -199,41 +197,14 @@ async fn a_task_continues_after_it_has_stopped_its_node(runtime: ArcRuntime) {
 }
 
 async fn run_until_stops_the_node_when_its_future_completes(runtime: ArcRuntime) {
-    let node = ledger(&runtime, ()).await.unwrap();
-    node.run_until(runtime.sleep(Duration::from_millis(10))).await.unwrap();
+    let process = Process::new(()).with_runtime(runtime.clone());
+    let node = process.join(Ledger::default()).await.unwrap();
+    process.run_until(runtime.sleep(Duration::from_millis(10))).await.unwrap();
     assert_eq!(node.with(|_, _| ()).await, Err(TurnError::Stopped));
-    let node = ledger(&runtime, ()).await.unwrap();
+    let process = Process::new(()).with_runtime(runtime.clone());
+    let node = process.join(Ledger::default()).await.unwrap();
     node.with(|_, cx| cx.stop()).await.unwrap();
-    node.run_until(std::future::pending::<()>()).await.unwrap();
-}
-
-async fn a_stop_waits_for_concurrent_turns(runtime: ArcRuntime) {
-    let other = ledger(&runtime, ()).await.unwrap();
-    let begun = Arc::new(AtomicUsize::new(0));
-    let app = devts::closures::app("slow")
-        .state((runtime.clone(), begun.clone()))
-        .on(async |state: State<(ArcRuntime, Arc<AtomicUsize>)>, _: Count, cx: Cx| {
-            state.1.fetch_add(1, SeqCst);
-            state.0.sleep(Duration::from_millis(200)).await;
-            cx.emit(Note(7)).include_self().await.unwrap();
-            // A stopping node accepts no new requests.
-            assert_eq!(cx.request(cx.id(), Count).await, Err(RequestError::Stopped));
-            7u64
-        })
-        .concurrent(2)
-        .join(other.address())
-        .runtime(runtime.clone())
-        .must_join()
-        .await
-        .unwrap();
-    let requested = other.request(app.id(), Count);
-    let stopping = async {
-        until(&runtime, async || begun.load(SeqCst) == 1).await;
-        app.stop().await
-    };
-    assert_eq!(join(requested, stopping).await, (Ok(7), Ok(())));
-    assert_eq!(other.with(|ledger, _| ledger.total()).await, Ok(1));
-    stop([other]).await;
+    process.run_until(std::future::pending::<()>()).await.unwrap();
 }
 
 /// A request that is answered after a delay.

@@ -3,8 +3,7 @@
 use crate::common::{
     ArcRuntime, Count, Fail, Ledger, Note, ledger, ledgers, stop, until, until_left_is_reported,
 };
-use devts::Context;
-use devts::closures::{Cx, State};
+use devts::{Context, Node};
 use devts::errors::{RequestError, StopError, TurnError};
 use devts::operations::Task;
 use devts::settings::OnPanic;
@@ -31,23 +30,20 @@ in_virtual_time!(
     closure_does_not_run_after_its_caller_is_cancelled,
 );
 
-type Handled = State<(ArcRuntime, Vec<u64>)>;
+struct Slow(Vec<u64>);
+
+#[devts::node("slow")]
+impl Node for Slow {
+#[on] async fn note(&mut self, Note(number): Note, cx: &mut Context<Self>) { cx.sleep(Duration::from_millis(1)).await; self.0.push(number); }
+
+#[on] fn count(&mut self, _: Count) -> u64 { assert!(self.0.iter().copied().eq(0..self.0.len() as u64), "events stay in order"); self.0.len() as u64 }
+}
 
 /// Thousands of events are queued, and each takes a millisecond to handle.
 async fn overloaded_node_still_answers_requests(runtime: ArcRuntime) {
     const EVENTS: u64 = 10_000;
     let emitter = ledger(&runtime, ()).await.unwrap();
-    let slow = devts::closures::app("slow")
-        .state((runtime.clone(), Vec::new()))
-        .on(async |mut handled: Handled, Note(number): Note, _: Cx| {
-            handled.0.sleep(Duration::from_millis(1)).await;
-            handled.1.push(number);
-        })
-        .on(async |handled: Handled, _: Count, _: Cx| {
-            assert!(handled.1.iter().copied().eq(0..handled.1.len() as u64), "events stay in order");
-            handled.1.len() as u64
-        })
-        .join(emitter.address())
+    let slow = devts::join(emitter.address(), Slow(Vec::new()))
         .runtime(runtime.clone())
         .must_join()
         .await

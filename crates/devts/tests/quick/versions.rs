@@ -1,7 +1,6 @@
 //! Tests two versions of an application in one cluster.
 
 use crate::common::{ArcRuntime, Uuid, stop, until};
-use devts::closures::{Cx, State};
 use devts::errors::RequestError;
 use devts::handlers::Rejected;
 use devts::{Event, Node};
@@ -9,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 on_every_runtime!(
     a_node_accepts_the_previous_version,
-    an_app_accepts_the_previous_version,
     an_unknown_newer_version_is_reported,
     newer_version_can_change_the_reply_type,
     schemas_that_differ_after_a_uuid_field_are_incompatible,
@@ -81,21 +79,6 @@ async fn a_node_accepts_the_previous_version(runtime: ArcRuntime) {
     now.emit(Greeting1("four".into())).await.unwrap();
     until(&runtime, async || before.with(|node, _| node.0 == ["four"]).await.unwrap()).await;
     stop([now]).await;
-    stop([before]).await;
-}
-
-async fn an_app_accepts_the_previous_version(runtime: ArcRuntime) {
-    let before = devts::join((), Before::default()).runtime(runtime.clone()).await.unwrap();
-    let app = devts::closures::app("greeter").state(Vec::new()).on(
-        async |mut all: State<Vec<Greeting>>, greeting: Greeting, _: Cx| {
-            all.push(greeting);
-            all.len()
-        },
-    );
-    let app = app.join(before.address()).runtime(runtime.clone()).must_join().await.unwrap();
-    assert_eq!(before.request(app.id(), Greeting1("one".into())).await.unwrap(), 1);
-    assert_eq!(app.request(app.id(), greeting("two")).await.unwrap(), 2);
-    stop([app]).await;
     stop([before]).await;
 }
 

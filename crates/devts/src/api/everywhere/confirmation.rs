@@ -163,8 +163,7 @@ impl Wait {
         members.extend(self.own_life());
         for responses in [&self.shared, &self.individual] {
             let responses = lock(responses);
-            members
-                .retain(|member| responses.get(member).and_then(|response| self.outcome(response)).is_none());
+            members.retain(|member| !responses.contains_key(member));
         }
         members
     }
@@ -173,29 +172,26 @@ impl Wait {
         let mut failures = Vec::new();
         for responses in [&self.shared, &self.individual] {
             for (member, response) in lock(responses).iter() {
-                failures.extend(self.outcome(response).and_then(Result::err).map(|why| (member.node, why)));
+                failures.extend(self.failure(response).map(|why| (member.node, why)));
             }
         }
         failures
     }
 
-    /// Returns what a response says about the event, or `None` if its handler was still running.
-    fn outcome(&self, response: &Response) -> Option<Result<(), UnconfirmedReason>> {
-        let reason = match response {
-            Response::Gone => return Some(Ok(())),
+    /// Returns why a response does not confirm the event, if it does not.
+    fn failure(&self, response: &Response) -> Option<UnconfirmedReason> {
+        Some(match response {
+            Response::Gone => return None,
             Response::Unsupported => UnconfirmedReason::Unsupported,
             Response::Stopped => UnconfirmedReason::Stopped,
             Response::Report(report) if report.unhandled.contains(&self.event.ty) => {
                 UnconfirmedReason::NoHandler
             }
-            Response::Report(report) => match report.cause(self.event.number) {
-                None => return Some(Ok(())),
-                Some(UnappliedCause::Running) => return None,
-                Some(UnappliedCause::Failed) => UnconfirmedReason::Failed,
-                Some(UnappliedCause::Gap) => UnconfirmedReason::Gap,
-                Some(UnappliedCause::Unknown) => UnconfirmedReason::Unknown,
+            Response::Report(report) => match report.cause(self.event.number)? {
+                UnappliedCause::Failed => UnconfirmedReason::Failed,
+                UnappliedCause::Gap => UnconfirmedReason::Gap,
+                UnappliedCause::Unknown | UnappliedCause::Running => UnconfirmedReason::Unknown,
             },
-        };
-        Some(Err(reason))
+        })
     }
 }

@@ -4,7 +4,7 @@ use crate::api::cluster::Cluster;
 use crate::api::readiness::until_unready;
 use crate::api::request::RequestError::{NoHandler, NotMember, PeerDown, PeerRestarted, Stopped};
 use crate::members::member::Member;
-use crate::message::applied::{AppliedQuery, UnappliedCause};
+use crate::message::applied::AppliedQuery;
 use crate::node_core::rounds::{Response, Responses};
 use crate::sync::backoff::Backoff;
 use crate::sync::lock;
@@ -67,14 +67,7 @@ async fn retry(
 
 async fn attempt(cluster: &Cluster, member: Life, query: &AppliedQuery) -> Option<Response> {
     match cluster.request(member.node, query.clone()).await {
-        Ok(report) => {
-            // A slow concurrent handler must not hold up the other events of a round. Its caller continues
-            // with a query for that event alone.
-            let is_single = query.first == query.last;
-            let report = report?;
-            let is_running = report.cause(query.first) == Some(UnappliedCause::Running);
-            (!is_single || !is_running).then_some(Response::Report(report))
-        }
+        Ok(report) => report.map(Response::Report),
         Err(NotMember { .. } | PeerDown { .. } | PeerRestarted { .. }) => Some(Response::Gone),
         Err(NoHandler { .. }) => Some(Response::Unsupported),
         Err(Stopped) => Some(Response::Stopped),

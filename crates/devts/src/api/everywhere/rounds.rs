@@ -58,7 +58,7 @@ impl Round {
         // Start now, so that the requests travel together with the event and each member wakes up only once.
         // The marker keeps deadlock detection from assuming that the current turn waits for them.
         let mut round: BoxFuture<()> = Box::pin(run(cluster.clone(), query, responses.clone(), running));
-        match turn::marked(TurnMarker::concurrent(&cluster.core), || (&mut round).now_or_never()) {
+        match turn::marked(TurnMarker::detached(&cluster.core), || (&mut round).now_or_never()) {
             Some(()) => (Round::Completed, responses),
             None => (Round::Unbatched(round), responses),
         }
