@@ -69,7 +69,8 @@ async fn program(mode: &str) -> Result {
         }
         "calls ctrl_c late" => {
             work_until_signalled().await;
-            node.run_until(devts::ctrl_c()).await
+            devts::ctrl_c().await;
+ Ok(node.stop().await?)
         }
         "waits in a later join" => {
             println!("{}", process.join(Stuck).await.err().unwrap());

@@ -80,7 +80,7 @@ impl<'t> TracingDeserializer<'_, 't> {
     fn text(&self) -> &'static str {
         match self.tracer.tree.is_detailed() {
             true => TEXTS[self.tracer.tree.sample(self.sample) % self.tracer.tree.max_attempts()],
-            false => TEXTS[(self.sample % 4).min(2)], // as in builds before 0.1.0, see `compat`
+            false => TEXTS[(self.sample % 4).min(2)], // the stored hashes of `format` depend on this
         }
     }
 

@@ -4,7 +4,7 @@ use devts_fixtures::sources::{assert_layered, sources};
 
 /// The modules of the crate, lowest first. Each includes the submodules that are not listed before it.
 ///
-/// A file of `compat` is directly above the types that it converts, and below the code that works on them.
+/// A file of `format` is directly above the types that it converts, and below the code that works on them.
 const LAYERS: &[&str] = &[
     "limits",
     "peer_address",
@@ -73,7 +73,7 @@ const LAYERS: &[&str] = &[
 
 /// Files that belong to no layer: the lists of exports, and test code.
 const EXEMPT: &[&str] =
-    &["lib.rs", "compat/mod.rs", "format/mod.rs", "queue/mod.rs", "streams/mod.rs", "tests.rs"];
+    &["lib.rs", "format/mod.rs", "queue/mod.rs", "streams/mod.rs", "tests.rs"];
 
 #[test]
 fn no_file_imports_from_a_higher_layer() {

@@ -45,8 +45,6 @@ pub const SEES_MAJORITY: u64 = 16;
 /// Bit of [`Hello::features`]: the dialling node sets it to request a vote, and the accepting node sets it to
 /// grant the vote.
 pub const VOTE: u64 = 32;
-// The bit 64 is `KNOWS_NOT_ADMITTED` in `compat`.
-
 /// Bit of [`Hello::features`]: all of the sender's links are encrypted. If both ends set it, frame checksums
 /// are not verified and may be zero.
 pub const ENCRYPTED: u64 = 128;

@@ -84,7 +84,7 @@ const OVERHEAD: usize = 32;
 
 /// The replicated map. It is identical on all nodes that have applied the same writes.
 ///
-/// Its encoding is in `compat/machine_entries.rs`.
+/// Its encoding is in `format/machine_entries.rs`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "BTreeMap<String, Versioned>")]
 pub(crate) struct Map {

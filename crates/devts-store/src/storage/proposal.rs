@@ -6,7 +6,7 @@ use bytes::Bytes;
 /// The size that is charged per command in addition to its payload.
 const COMMAND_OVERHEAD: usize = 40;
 
-/// The payload of a log entry. Its encoding is in `compat/proposal.rs`.
+/// The payload of a log entry. Its encoding is in `format/proposal.rs`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Proposal {
     /// Boxed, so that each of the many commands in a log does not take the size of a write.

@@ -95,7 +95,7 @@ impl DurableState {
     }
 }
 
-/// A record of the journal. Its encoding is in `compat/record.rs`.
+/// A record of the journal. Its encoding is in `format/record.rs`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Record {
     /// A full state, which supersedes all earlier records.

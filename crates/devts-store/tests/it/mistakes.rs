@@ -80,7 +80,7 @@ fn panic_in_apply_ends_main_with_its_message() {
         ledgers[0].apply(Entry::Add(1)).await?;
         let ledger = &ledgers[leader_among(&ledgers).await];
         assert!(ledger.apply(Entry::Panic).await.is_err());
-        let error = ledger.node().run_until(pending::<()>()).await.unwrap_err();
+        let error = ledger.node().stopped().await.unwrap_err();
         assert!(error.to_string().contains("division by zero"), "{error}");
         world.take_panics();
         Ok(())

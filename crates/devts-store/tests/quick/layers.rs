@@ -4,7 +4,7 @@ use devts_fixtures::sources::{assert_layered, sources};
 
 /// The modules of the crate, lowest first. Each includes the submodules that are not listed before it.
 ///
-/// A file of `compat` is directly above the types that it converts, and below the code that works on them.
+/// A file of `format` is directly above the types that it converts, and below the code that works on them.
 const LAYERS: &[&str] = &[
     "support::busy",
     "support::stall",
@@ -58,7 +58,7 @@ const LAYERS: &[&str] = &[
 const EXEMPT: &[&str] = &[
     "lib.rs",
     "internal.rs",
-    "compat/mod.rs",
+    "format/mod.rs",
     "support/mod.rs",
     "tests.rs",
     "raft/random.rs",
@@ -76,7 +76,7 @@ fn only_the_api_and_the_type_erasure_are_generic_over_the_machine() {
     for source in sources(EXEMPT).iter().filter(|source| source.code.contains(": Machine>")) {
         let module = source.module.join("::");
         let is_allowed = module.starts_with("api::")
-            || ["machine::erased", "machine::check", "machine::check::reference", "format::names"]
+            || ["machine::erased", "machine::check", "machine::check::reference"]
                 .contains(&module.as_str());
         assert!(is_allowed, "`{module}` is generic over `Machine`: use `MachineType` or `AnyMachine`");
     }

@@ -21,7 +21,6 @@ pub(crate) mod readiness;
 pub(crate) mod reply;
 pub(crate) mod request;
 pub(crate) mod returned;
-pub(crate) mod run;
 pub(crate) mod send;
 pub(crate) mod setting;
 pub(crate) mod shutdown;

@@ -14,6 +14,7 @@ mod running;
 pub(crate) mod settings;
 mod spelling;
 mod supervisor;
+mod stop_order;
 mod systemd;
 
 pub use env::{EnvError, security_from_env, variable};

@@ -3,7 +3,7 @@
 use super::{Process, systemd};
 use crate::api::cluster::Cluster;
 use crate::api::handle::{StopError, failure};
-use crate::api::run::{conclude, stop_all};
+use super::stop_order::stop_all;
 use crate::error::{Error, Result};
 use crate::node_core::Core;
 use crate::node_core::grace::Phase;
@@ -54,6 +54,16 @@ impl<T, E: Into<Box<dyn StdError + Send + Sync>>> Outcome for std::result::Resul
     fn into_result(self) -> Result {
         self.map(drop).map_err(Error::from_boxed)
     }
+}
+
+/// Returns the first error of a run. If a node had failed when the server returned, the server has usually
+/// just got "stopped" from it, and only the node knows the cause.
+fn conclude(earlier_failure: Option<StopError>, served: Result, stopped: Result) -> Result {
+    let Some(failure) = earlier_failure else { return served.and(stopped) };
+    if let Err(error) = served {
+        log::warn!(target: "devts", "the server has failed after a node did: {}", error.line());
+    }
+    Err(failure.into())
 }
 
 /// # Running and stopping

@@ -44,7 +44,6 @@ mod messages_to_self;
 mod metrics;
 mod minorities;
 mod missed_events;
-mod multiple_nodes;
 mod overload;
 mod parts;
 mod picking;

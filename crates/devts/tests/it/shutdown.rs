@@ -1,8 +1,8 @@
 //! Tests stop guards, and the propagation of errors to `main`.
 
-use crate::common::{ArcRuntime, ledger};
+use crate::common::{ArcRuntime, Ledger, ledger};
 use devts::errors::StopError;
-use devts::{run_until, try_run_until};
+use devts::Process;
 use devts_fixtures::SECOND;
 use futures_util::future::join;
 use std::future::{pending, ready};
@@ -15,8 +15,8 @@ in_virtual_time!(
     task_that_stops_its_node_does_not_wait_for_its_own_guard,
     all_nodes_keep_working_until_every_stop_guard_is_dropped,
     stop_with_error_skips_guards_and_is_returned,
-    try_run_until_stops_the_nodes_and_returns_the_servers_error,
-    try_run_until_returns_the_error_of_a_node_that_failed_before_the_server,
+    run_until_stops_the_nodes_and_returns_the_servers_error,
+    run_until_returns_the_error_of_a_node_that_failed_before_the_server,
 );
 
 async fn node_keeps_working_until_its_stop_guard_is_dropped(runtime: ArcRuntime) {
@@ -56,19 +56,21 @@ async fn task_that_stops_its_node_does_not_wait_for_its_own_guard(runtime: ArcRu
 }
 
 async fn all_nodes_keep_working_until_every_stop_guard_is_dropped(runtime: ArcRuntime) {
-    let first = ledger(&runtime, ()).await.unwrap();
-    let second = ledger(&runtime, first.address()).await.unwrap();
+    let process = Process::new(()).with_runtime(runtime.clone());
+    let first = process.join(Ledger::default()).await.unwrap();
+    let second = process.join(Ledger::default()).name("second").await.unwrap();
     let guard = second.delay_stop(20 * SECOND);
     let work = async {
         runtime.sleep(3 * SECOND).await;
         first.with(|_, _| ()).await.unwrap();
         drop(guard);
     };
-    join(run_until(ready(()), [&first, &second]), work).await.0.unwrap();
+    join(process.run_until(ready(())), work).await.0.unwrap();
 }
 
 async fn stop_with_error_skips_guards_and_is_returned(runtime: ArcRuntime) {
-    let node = ledger(&runtime, ()).await.unwrap();
+    let process = Process::new(()).with_runtime(runtime.clone());
+    let node = process.join(Ledger::default()).await.unwrap();
     let _guard = node.delay_stop(Duration::MAX);
     let fail = async {
         runtime.sleep(SECOND).await;
@@ -76,24 +78,26 @@ async fn stop_with_error_skips_guards_and_is_returned(runtime: ArcRuntime) {
     };
     let expected = StopError::Failed { text: "the device is gone".into() };
     assert_eq!(join(node.stop(), fail).await.0, Err(expected.clone()));
-    let error = node.try_run_until(pending::<io::Result<()>>()).await.unwrap_err();
+    let error = process.run_until(pending::<io::Result<()>>()).await.unwrap_err();
     assert_eq!(error.downcast_ref(), Some(&expected));
 }
 
-async fn try_run_until_stops_the_nodes_and_returns_the_servers_error(runtime: ArcRuntime) {
-    let node = ledger(&runtime, ()).await.unwrap();
+async fn run_until_stops_the_nodes_and_returns_the_servers_error(runtime: ArcRuntime) {
+    let process = Process::new(()).with_runtime(runtime.clone());
+    let node = process.join(Ledger::default()).await.unwrap();
     let server = ready(io::Result::<()>::Err(io::ErrorKind::AddrInUse.into()));
-    let error = try_run_until(server, [&node]).await.unwrap_err();
+    let error = process.run_until(server).await.unwrap_err();
     assert_eq!(error.downcast_ref::<io::Error>().unwrap().kind(), io::ErrorKind::AddrInUse);
     assert!(node.with(|_, _| ()).await.is_err());
 }
 
-async fn try_run_until_returns_the_error_of_a_node_that_failed_before_the_server(runtime: ArcRuntime) {
-    let node = ledger(&runtime, ()).await.unwrap();
+async fn run_until_returns_the_error_of_a_node_that_failed_before_the_server(runtime: ArcRuntime) {
+    let process = Process::new(()).with_runtime(runtime.clone());
+    let node = process.join(Ledger::default()).await.unwrap();
     let server = async {
         node.stop_with_error("the device was unplugged");
         io::Result::<()>::Err(io::Error::other("the node has stopped"))
     };
-    let error = try_run_until(server, [&node]).await.unwrap_err();
+    let error = process.run_until(server).await.unwrap_err();
     assert_eq!(error.downcast_ref(), Some(&StopError::Failed { text: "the device was unplugged".into() }));
 }

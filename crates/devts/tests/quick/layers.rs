@@ -32,7 +32,6 @@ const LAYERS: [&str; 26] = [
     "parts",
     "testing",
     "sim",
-    "compat",
 ];
 
 fn sources(folder: &Path, found: &mut Vec<PathBuf>) {

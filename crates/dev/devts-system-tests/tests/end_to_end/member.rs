@@ -94,7 +94,8 @@ fn run_as_member() {
             joining = joining.cluster(cluster);
         }
         let node = joining.await?;
-        node.run_until(select(pin!(stop), pin!(execute_commands(&node, keys)))).await
+        select(pin!(node.stopped()), select(pin!(stop), pin!(execute_commands(&node, keys)))).await;
+ Ok(node.stop().await?)
     });
     assert_eq!(exit_code, ExitCode::SUCCESS);
 }

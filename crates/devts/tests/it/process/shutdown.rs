@@ -2,7 +2,6 @@
 
 use super::{Cache, Chat, Instance};
 use crate::common::{ArcRuntime, Count, Fail, Ledger};
-use crate::multiple_nodes::Part;
 use devts::errors::JoinError;
 use devts::{Context, Node, Process};
 use futures_util::FutureExt;
@@ -22,6 +21,16 @@ in_virtual_time!(
 );
 
 type Log = Arc<Mutex<Vec<&'static str>>>;
+
+/// Records its name when it stops.
+struct Part(&'static str, Log);
+
+#[devts::node("part")]
+impl Node for Part {
+    async fn stopping(&mut self, _: &mut Context<Self>) {
+        self.1.lock().unwrap().push(self.0);
+    }
+}
 
 struct SlowStarter;
 
