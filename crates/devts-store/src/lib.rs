@@ -73,7 +73,7 @@
 //! | use a store from a script | [`RemoteStore`] | [`RemoteChanges`], [`RemoteChange`] |
 //!
 //! `devts-nodes` builds job queues, streams and backups on this crate, and re-exports it as
-//! `devts_nodes::store`. The log targets of a store start with that path, whichever crate you depend on.
+//! `devts_nodes::store`. The log target of a store is `devts::store`.
 //!
 //! # The manual
 //!

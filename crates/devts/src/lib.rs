@@ -179,13 +179,10 @@
 //! | `devts::sessions`, `devts::kv` | Sessions, and the map |
 //! | `devts::hub` | Rate limits |
 //! | `devts::parts`, `devts_nodes::presence` | Topics and presence, and the member-owned state of your own nodes |
-//! | `devts_nodes::store` | Stores, leases and schedules, also if you use `devts-store` directly |
+//! | `devts::store` | Stores, leases and schedules |
 //! | `devts_nodes::queue`, `devts_nodes::streams` | Jobs, and streams |
 //! | `devts_nodes::backup` | Nodes that a backup omits, or contains only in part |
 //! | `devts_nodes::page` | The address of the live page with its generated token, after a refused visit |
-//!
-//! Some lines have the path of a module as their target, such as `devts_nodes::store::server::election`, so
-//! filter by prefix.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

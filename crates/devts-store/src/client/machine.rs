@@ -21,7 +21,6 @@ use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::client::machine";
 
 /// The number of values that are buffered for a slow observer.
 const OBSERVER_BUFFER: usize = 16;
@@ -103,13 +102,13 @@ impl Client {
                      {max_bytes}",
                     command.len()
                 );
-                warn_throttled(self.node(), LOG_TARGET, "large command", text);
+                warn_throttled(self.node(), "large command", text);
                 let is_default = max_bytes == 1 << 20;
                 Err(if is_default { invalid::COMMAND_ABOVE_DEFAULT } else { invalid::COMMAND_ABOVE_MAXIMUM })
             }
             Err(error) => {
                 let text = format!("cannot encode a command of `{name}`: {error}");
-                warn_throttled(self.node(), LOG_TARGET, "command", text);
+                warn_throttled(self.node(), "command", text);
                 Err(invalid::UNENCODABLE_COMMAND)
             }
         }

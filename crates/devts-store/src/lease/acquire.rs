@@ -21,7 +21,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::lease::acquire";
 
 /// The initial backoff after the work has failed. It doubles up to the maximum, and is reset by work that
 /// runs for longer than the current backoff.
@@ -86,7 +85,7 @@ impl LeaseClient {
                 Err(StoreError::Stopped) => return,
                 Err(error) => self.warn("take", format_args!("cannot acquire the lease {name:?}: {error}")),
                 Ok(claim) => {
-                    log_line(node, Level::Info, LOG_TARGET, format_args!("acquired the lease {name:?}"));
+                    log_line(node, Level::Info, format_args!("acquired the lease {name:?}"));
                     match claim.run(&mut work).await {
                         WorkOutcome::Returned(Ok(())) | WorkOutcome::Stopped => return,
                         WorkOutcome::Returned(Err(error)) => {
@@ -94,7 +93,7 @@ impl LeaseClient {
                         }
                         WorkOutcome::GivenUp => {
                             let text = format!("gave up the lease {name:?}");
-                            log_line(node, Level::Info, LOG_TARGET, text);
+                            log_line(node, Level::Info, text);
                         }
                         WorkOutcome::Lost => {
                             self.warn("lost", format_args!("lost the lease {name:?}"));

@@ -24,7 +24,6 @@ use std::fmt::Display;
 use std::pin::pin;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::lease";
 
 /// The default lease duration.
 const DURATION: Duration = Duration::from_secs(10);
@@ -66,7 +65,7 @@ impl LeaseClient {
     /// Logs a warning, at most once an hour per lease and `kind`.
     pub(crate) fn warn(&self, kind: &str, text: impl Display) {
         let kind = format!("{kind} {}", self.key);
-        warn_throttled(self.store.node(), LOG_TARGET, &kind, text);
+        warn_throttled(self.store.node(), &kind, text);
     }
 
     /// Awaits the future, or returns `None` as soon as the node is draining.

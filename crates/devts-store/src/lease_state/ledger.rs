@@ -14,7 +14,6 @@ use devts::Cluster;
 use log::Level;
 use serde::{Deserialize, Serialize};
 
-const LOG_TARGET: &str = "devts_nodes::store::lease_state::ledger";
 
 /// The cause of an interruption that the interrupted node could not record itself.
 pub(crate) const ABANDONED: &str =
@@ -92,7 +91,7 @@ pub(crate) fn log_attempt(
         RunOutcome::Completed if *attempt == 1 => return,
         RunOutcome::Completed => {
             let text = format!("the run of {job} due at {due} completed in attempt {attempt}");
-            return log_line(node, Level::Info, LOG_TARGET, text);
+            return log_line(node, Level::Info, text);
         }
         RunOutcome::Failed => "failed",
         RunOutcome::Interrupted => "was interrupted",
@@ -104,7 +103,7 @@ pub(crate) fn log_attempt(
         false => "It will not be retried".into(),
     };
     let text = format!("the run of {job} due at {due} {verb}{place}: {cause}. {sequel}");
-    log_line(node, Level::Warn, LOG_TARGET, text);
+    log_line(node, Level::Warn, text);
 }
 
 #[cfg(test)]

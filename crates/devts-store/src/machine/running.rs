@@ -33,7 +33,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::machine::running";
 
 /// The state that serves reads, with its pending commands, observers and compactions.
 pub(crate) struct RunningMachine {
@@ -253,7 +252,7 @@ impl RunningMachine {
         if let Some(error) = refusals.last {
             self.refused_timers += refusals.count;
             let text = format!("command {} of `{}`: {error}", input.index, self.machine_type.name);
-            warn_throttled(node, LOG_TARGET, "refused timer", text);
+            warn_throttled(node, "refused timer", text);
         }
         self.callers.on_applied(input.id, reply);
         self.observers.mark_changed(&changed);
@@ -280,7 +279,7 @@ impl RunningMachine {
             self.observed_index = applied;
             self.observers.notify(&*self.running.state, |why| {
                 let text = format!("closed an observer of `{}`: {why}", self.machine_type.name);
-                warn_throttled(node, LOG_TARGET, "observer", text);
+                warn_throttled(node, "observer", text);
             });
         }
     }
@@ -338,7 +337,7 @@ impl RunningMachine {
                      a command. Until then the node keeps all commands instead, and refuses them once they exceed \
                      `MAX_BYTES`"
                 );
-                warn_throttled(node, LOG_TARGET, "state", text);
+                warn_throttled(node, "state", text);
                 return None;
             }
         };
@@ -348,14 +347,14 @@ impl RunningMachine {
         }
         if self.compaction.has_failed() {
             let text = format!("the state of `{}` can be stored again", self.machine_type.name);
-            log_line(node, Level::Info, LOG_TARGET, text);
+            log_line(node, Level::Info, text);
         }
         self.compaction.succeeded(running.index, running.started, node.now());
         if !is_reproduced {
             self.has_diverged = true;
             self.not_reproduced_at.get_or_insert(base.index);
             let text = not_reproduced(self.machine_type, base.index);
-            warn_throttled(node, LOG_TARGET, "replay", &text);
+            warn_throttled(node, "replay", &text);
             self.verifier().iter().for_each(|check| check.fail(&text));
         }
         let len = base.head.len() + base.state.len() as usize;
@@ -365,7 +364,7 @@ impl RunningMachine {
                  `makes_room` is true are accepted",
                 self.machine_type.name, len, self.machine_type.max_bytes
             );
-            warn_throttled(node, LOG_TARGET, "full", text);
+            warn_throttled(node, "full", text);
         }
         Some(base)
     }

@@ -13,7 +13,6 @@ use crate::support::logging::warn_throttled;
 use devts::Cluster;
 use devts::toolkit::unblock_disk;
 
-const LOG_TARGET: &str = "devts_nodes::store::machine::served";
 
 /// The means to get a node's running state at the time of a backup.
 pub(crate) struct ServedState {
@@ -42,7 +41,7 @@ impl ServedState {
                 });
                 let base = base.await.map_err(|why| {
                     let text = format!("cannot back up the state of `{}`: {why}", machine_type.name);
-                    warn_throttled(node, LOG_TARGET, "backup", text);
+                    warn_throttled(node, "backup", text);
                     invalid::UNSTORABLE_STATE
                 })?;
                 encoded.replace_base(base);
@@ -60,7 +59,7 @@ impl ServedState {
         // next compaction reports the reason.
         if let Ok(Compacted { base, is_reproduced, .. }) = compared {
             if !is_reproduced {
-                warn_throttled(node, LOG_TARGET, "replay", not_reproduced(machine_type, index));
+                warn_throttled(node, "replay", not_reproduced(machine_type, index));
             }
             encoded.replace_base(base);
         }

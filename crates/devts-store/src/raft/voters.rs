@@ -11,7 +11,6 @@ use log::Level;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::raft::voters";
 
 /// A voter that has been absent for this long is replaced by a spare. If it returns, so does its vote.
 const ABSENT: Duration = Duration::from_secs(1);
@@ -112,7 +111,7 @@ impl Reconfiguration {
         let before = std::mem::replace(before, voters.clone());
         for peer in voters.difference(&before).filter_map(|disk| members.node(*disk)) {
             let text = format!("promoted node {} to voter", short(peer));
-            log_line(node, Level::Info, LOG_TARGET, text);
+            log_line(node, Level::Info, text);
         }
         let is_caught_up = |disk: &DiskId| committed.is_some_and(|index| replica.matched(*disk) >= index);
         let stays = |disk: &DiskId| present.contains(disk) && members.stopping_since(*disk).is_none();

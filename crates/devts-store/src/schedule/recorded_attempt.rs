@@ -16,7 +16,7 @@ use futures_channel::oneshot;
 use futures_util::FutureExt;
 use std::sync::Arc;
 
-static RUN: SpanKind<3> = SpanKind::new("devts_nodes::store", "run", ["lease", "due", "attempt"]);
+static RUN: SpanKind<3> = SpanKind::new(LOG_TARGET, "run", ["lease", "due", "attempt"]);
 
 /// What an attempt holds until its outcome is recorded.
 struct Permit {

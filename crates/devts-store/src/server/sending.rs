@@ -9,7 +9,6 @@ use crate::storage::record::DiskId;
 use crate::support::logging::warn_throttled;
 use devts::errors::SendError;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::apply";
 
 impl Member {
     /// Returns whether a leader sends new entries now, instead of gathering them for its next write.
@@ -70,7 +69,7 @@ impl Member {
                 "{} cannot catch up: the snapshot has {len} bytes, but a message is limited to {max}",
                 self.known.members.name(to)
             );
-            warn_throttled(cx, LOG_TARGET, "large state", text);
+            warn_throttled(cx, "large state", text);
         }
     }
 }

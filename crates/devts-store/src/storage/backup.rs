@@ -19,7 +19,6 @@ use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::storage::backup";
 
 /// The name of the file in a node's directory from which a new store is restored.
 pub(crate) const FILE: &str = "backup";
@@ -183,7 +182,7 @@ pub(crate) fn check_clock(restored: &DurableState, cx: &Cluster) {
     if restored.applied > micros(cx.wall()) {
         let text = "restoring a backup, but this host's clock is behind, or a clock was ahead during an earlier \
                     restore: fencing tokens may be lower than those of another restore of the same data";
-        log_line(cx, Level::Warn, LOG_TARGET, text);
+        log_line(cx, Level::Warn, text);
     }
 }
 
@@ -195,7 +194,7 @@ pub(crate) fn warn_of_other_kinds(kinds: &[String], cx: &Cluster) {
              another kind, run `devts restore ADDRESS FILE --via KIND`",
             kinds.join("`, `")
         );
-        log_line(cx, Level::Warn, LOG_TARGET, text);
+        log_line(cx, Level::Warn, text);
     }
 }
 

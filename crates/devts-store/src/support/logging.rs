@@ -11,16 +11,19 @@ pub(crate) fn with_store_name(node: &Cluster, text: impl Display) -> String {
     format!("store `{}`: {text}", node.kind())
 }
 
+/// The target of all log lines and spans of a store.
+pub(crate) const LOG_TARGET: &str = "devts::store";
+
 /// See [`toolkit::log_line`].
-pub(crate) fn log_line(node: &Cluster, level: Level, target: &'static str, text: impl Display) {
-    if log::log_enabled!(target: target, level) {
-        toolkit::log_line(node, level, target, escape_controls(&with_store_name(node, text)));
+pub(crate) fn log_line(node: &Cluster, level: Level, text: impl Display) {
+    if log::log_enabled!(target: LOG_TARGET, level) {
+        toolkit::log_line(node, level, LOG_TARGET, escape_controls(&with_store_name(node, text)));
     }
 }
 
 /// See [`toolkit::warn_throttled`].
-pub(crate) fn warn_throttled(node: &Cluster, target: &'static str, key: &str, text: impl Display) {
-    toolkit::warn_throttled(node, target, key, escape_controls(&with_store_name(node, text)));
+pub(crate) fn warn_throttled(node: &Cluster, key: &str, text: impl Display) {
+    toolkit::warn_throttled(node, LOG_TARGET, key, escape_controls(&with_store_name(node, text)));
 }
 
 /// Escapes the control characters of a log line.

@@ -3,7 +3,6 @@
 use super::logging::warn_throttled;
 use devts::Cluster;
 
-const LOG_TARGET: &str = "devts_nodes::store::overload";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Priority {
@@ -52,6 +51,6 @@ pub(crate) fn report_refusals(node: &Cluster, count: u64, excess: Option<Excess>
         let text =
             "calls that this node refused with `Busy`, because the store was overloaded or it was behind";
         node.increment_counter("devts_store_overloaded_total", text, count);
-        excess.map(Excess::describe).inspect(|text| warn_throttled(node, LOG_TARGET, text, text));
+        excess.map(Excess::describe).inspect(|text| warn_throttled(node, text, text));
     }
 }

@@ -21,7 +21,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use trace::Trace;
 
-const LOG_TARGET: &str = "devts_nodes::store::triage";
 
 /// A command that is being applied.
 #[derive(Clone, Copy)]

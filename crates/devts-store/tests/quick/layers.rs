@@ -82,11 +82,11 @@ fn only_the_api_and_the_type_erasure_are_generic_over_the_machine() {
     }
 }
 
-/// Users filter their logs by `devts_nodes::store`, so a target must not follow the name of this crate.
+/// Users filter their logs by `devts::store`, so a target must not follow the name of a module.
 #[test]
 fn no_log_target_is_a_module_path() {
     for source in sources(EXEMPT) {
         let module = source.module.join("::");
-        assert!(!source.code.contains("module_path!"), "`{module}` needs a `LOG_TARGET`");
+        assert!(!source.code.contains("module_path!"), "`{module}` must log to `LOG_TARGET`");
     }
 }

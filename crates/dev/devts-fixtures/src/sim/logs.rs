@@ -11,7 +11,7 @@ struct Lines;
 
 impl Log for Lines {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.target().starts_with("devts_nodes::store")
+        metadata.target() == "devts::store"
             || metadata.target() == "devts::node"
             || metadata.level() <= Level::Warn
     }

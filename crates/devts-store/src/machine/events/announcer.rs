@@ -11,7 +11,6 @@ use devts::Cluster;
 use devts::toolkit::extension;
 use std::sync::Arc;
 
-const LOG_TARGET: &str = "devts_nodes::store::machine::events";
 
 /// Sees what a subscriber to all events would see.
 pub(crate) trait Audit: Send {
@@ -116,7 +115,7 @@ impl Announcer {
     }
 
     fn report_failure(&mut self, why: &str, until: u64, node: &Cluster) {
-        warn_throttled(node, LOG_TARGET, "event", format!("{why}. Subscribers get `Lagged` instead"));
+        warn_throttled(node, "event", format!("{why}. Subscribers get `Lagged` instead"));
         self.report_gap(until);
     }
 

@@ -20,7 +20,6 @@ use log::Level;
 use std::iter::zip;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::applying";
 
 /// The machine is synced after this time, which bounds the work of a restart. No command is applied during a
 /// sync, and the Raft log has made the commands durable already, so syncs should be rare.
@@ -209,7 +208,7 @@ impl Server {
                 worker.sampler.on_disk_full(cx);
                 if worker.full_disk.replace(FullDisk { retry_at: cx.now() + FULL_RETRY, command }).is_none() {
                     let text = format!("the state machine's disk is full, waiting for free space: {why}");
-                    log_line(cx, Level::Error, LOG_TARGET, text);
+                    log_line(cx, Level::Error, text);
                 }
                 if let Some(member) = self.phase.member_mut() {
                     member.give_up_retained_log(why, &self.common, cx);

@@ -17,7 +17,6 @@ use crate::storage::record::DiskId;
 use crate::support::logging::log_line;
 use log::Level;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::founding";
 
 const FOREIGN_FILES: &str = "the files of the state machine hold the data of another store, so this node stops \
     instead of overwriting them. Check the paths of these files and of the store's directory. To give up their \
@@ -30,7 +29,7 @@ pub(super) fn measured_or_empty(measured: Result<InitialFiles, Postponed>, cx: &
             "cannot read the files of the state machine, so they count as empty, and those of another node can \
              replace them: {why}"
         );
-        log_line(cx, Level::Warn, LOG_TARGET, text);
+        log_line(cx, Level::Warn, text);
         InitialFiles::default()
     })
 }

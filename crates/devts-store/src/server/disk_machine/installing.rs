@@ -19,7 +19,6 @@ use log::Level;
 use std::io::Read;
 use std::sync::Arc;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::transfers";
 
 /// New files are smaller than this, so larger ones are a database even if a larger state replaces them.
 const MAX_NEW_FILES: u64 = 1 << 20;

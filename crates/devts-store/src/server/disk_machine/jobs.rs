@@ -29,7 +29,6 @@ use std::io::ErrorKind;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::jobs";
 
 /// The file in the store's directory that the machine keeps locked.
 const LOCK: &str = ".machine-lock";
@@ -118,7 +117,7 @@ fn failed_sync_marker(directory: &Directory, cx: &Cx) -> impl Fn(&str) + Send + 
                 "cannot record that `sync` has failed: {error}. Move the files of the state machine away or \
                  reboot the host before you restart this node, because the page cache can hide their damage"
             );
-            log_line(&node, Level::Error, LOG_TARGET, text);
+            log_line(&node, Level::Error, text);
         }
     }
 }
@@ -178,7 +177,7 @@ impl Worker {
         let close = move || guard(|| lock(&engine).take().map_or(Ok(()), |mut engine| engine.sync()));
         let Ok(closed) = cx.with_timeout(CLOSE_TIMEOUT, unblock_disk(cx, close)).await else {
             let text = "stopping while the state machine is busy. It resumes from the Raft log";
-            log_line(cx, Level::Warn, LOG_TARGET, text);
+            log_line(cx, Level::Warn, text);
             return Ok(());
         };
         closed.map_err(|why| Fault::Halt(format!("cannot close the state machine: {why}")))

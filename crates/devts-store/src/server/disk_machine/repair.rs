@@ -11,7 +11,6 @@ use crate::support::logging::warn_throttled;
 use devts::{Event, NodeId};
 use serde::{Deserialize, Serialize};
 
-const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::repair";
 
 const UNUSABLE_FILES: &str = "the files of the state machine are missing or outdated: they were deleted or put back \
     from a copy, or `sync` did not make them durable. Requesting a snapshot from the other nodes. If none has the \
@@ -35,7 +34,7 @@ impl Worker {
         }
         // A restore has replaced the files of a trial on purpose.
         if !self.files.is_trial() {
-            warn_throttled(cx, LOG_TARGET, "repair", UNUSABLE_FILES);
+            warn_throttled(cx, "repair", UNUSABLE_FILES);
         }
         if let Some(peer) = peer {
             let index = replica.map().machine.base().index;

@@ -11,7 +11,6 @@ use log::Level;
 use std::sync::Arc;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::reports";
 
 /// The interval between two log lines about a transfer.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -24,14 +23,14 @@ impl Worker {
         self.next_progress_line = cx.now() + PROGRESS_INTERVAL;
         let lag = member.map_or(Duration::ZERO, |member| self.lag(member, cx.now()));
         if let Some(transfer) = self.transfer.upgrade() {
-            log_line(cx, Level::Info, LOG_TARGET, transfer);
+            log_line(cx, Level::Info, transfer);
         } else if lag >= HANGS_AFTER && self.problem(member.map(|member| &member.replica)).is_none() {
             let text = format!(
                 "the state machine is {lag:.0?} behind the Raft log, so calls on this node fail. Look for a slow \
                  disk, or a slow command after index {}",
                 self.files.applied.index
             );
-            warn_throttled(cx, LOG_TARGET, "slow machine", text);
+            warn_throttled(cx, "slow machine", text);
         }
     }
 

@@ -16,7 +16,6 @@ use devts::toolkit::{format_file_size, unblock_disk};
 use log::Level;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::sampling";
 
 /// The period is this many times as long as a scan, up to [`LONG_PERIOD`].
 const PERIOD_PER_SCAN: u32 = 20;
@@ -93,7 +92,6 @@ impl Sampler {
         if let Some(why) = &failure {
             warn_throttled(
                 cx,
-                LOG_TARGET,
                 "scan",
                 format!("cannot compare the state machine's files: {why}"),
             );
@@ -174,7 +172,7 @@ impl Server {
                 if !was_declined {
                     let text = "the replicas are not compared, so a difference between them stays unnoticed: \
                                 `DiskMachine::snapshot_to_compare` returns `None`";
-                    log_line(cx, Level::Warn, LOG_TARGET, text);
+                    log_line(cx, Level::Warn, text);
                 }
             }
             Err(why) => sampler.end_scan(Some(format!("`snapshot_to_compare` has failed: {why}")), cx),

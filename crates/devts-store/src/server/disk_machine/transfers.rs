@@ -26,7 +26,6 @@ use std::future::ready;
 use std::io;
 use std::sync::Arc;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::transfers";
 
 /// The number of jobs that may wait for the machine before it refuses to pin further images.
 const MAX_WAITING_JOBS: usize = 32;
@@ -64,7 +63,7 @@ impl Worker {
     ) -> Result<Image, StoreError> {
         let image = pinned.map_err(|Postponed(why)| {
             self.on_failed_snapshot(cx.now());
-            warn_throttled(cx, LOG_TARGET, "pin", format!("cannot serve a follower or a backup: {why}"));
+            warn_throttled(cx, "pin", format!("cannot serve a follower or a backup: {why}"));
             invalid::FAILED_SNAPSHOT
         })?;
         if let Err(error) = self.check_export(member, cx) {
@@ -80,7 +79,7 @@ impl Worker {
             return Err(self.timeout_error(Some(member)));
         }
         if !self.has_exportable_files(&member.replica) {
-            warn_throttled(cx, LOG_TARGET, "ahead", invalid::FILES_AHEAD);
+            warn_throttled(cx, "ahead", invalid::FILES_AHEAD);
             return Err(invalid::FILES_AHEAD);
         }
         Ok(())
@@ -153,7 +152,7 @@ impl Server {
         }
         let worker = self.common.host.worker();
         let text = format!("installed a snapshot up to command {}", worker.files.applied.index);
-        log_line(cx, Level::Info, LOG_TARGET, text);
+        log_line(cx, Level::Info, text);
         self.on_files_replaced(cx);
     }
 }

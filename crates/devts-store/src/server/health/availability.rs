@@ -18,7 +18,6 @@ use log::Level;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::availability";
 
 /// How long a shortfall lasts before it is logged. An instance restarts faster than that.
 const LOG_AFTER: Duration = Duration::from_secs(30);
@@ -197,7 +196,7 @@ impl Server {
         };
         let Some(problem) = availability.problem else {
             if self.common.shortfall.take().is_some_and(|shortfall| shortfall.logged.is_some()) {
-                log_line(cx, Level::Info, LOG_TARGET, "the store is as available as intended again");
+                log_line(cx, Level::Info, "the store is as available as intended again");
             }
             return;
         };
@@ -205,7 +204,7 @@ impl Server {
         let shortfall = self.common.shortfall.get_or_insert(Shortfall { next_log_line, logged: None });
         if cx.now() >= shortfall.next_log_line && shortfall.logged.as_ref() != Some(&problem) {
             let text = format!("the store is less available than intended: {problem}");
-            log_line(cx, Level::Warn, LOG_TARGET, text);
+            log_line(cx, Level::Warn, text);
             *shortfall = Shortfall { next_log_line, logged: Some(problem) };
         }
     }

@@ -21,7 +21,6 @@ use devts::__private::health::{HANGS_AFTER, State, UNWELL_AFTER, only_reports};
 use log::Level;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::stuck";
 
 /// A node is in contact with a leader if it has heard of one, or was confirmed as one, within this time.
 const CONTACT: Duration = Duration::from_secs(2);
@@ -58,7 +57,7 @@ impl Member {
     }
 
     fn log_health(&self, before: State, common: &Common, cx: &Cx) {
-        let log = |level, text: &str| log_line(cx, level, LOG_TARGET, text);
+        let log = |level, text: &str| log_line(cx, level, text);
         let state = self.health.diagnosis();
         if before >= State::Behind && state < State::Behind {
             log(Level::Info, "this replica is no longer behind its peers");

@@ -30,7 +30,6 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::snapshot";
 
 /// An upload may exceed twice the limit of a machine in memory by this much, which covers the map.
 const UPLOAD_MARGIN: usize = 64 << 20;
@@ -108,7 +107,7 @@ impl Host {
         } else {
             let sender = short(incoming.inbound.sender);
             let text = format!("received a snapshot ({}) from node {sender}", format_size(incoming.len));
-            log_line(cx, Level::Info, LOG_TARGET, text);
+            log_line(cx, Level::Info, text);
             member.then(cx, ready(Ok(())), then);
         }
         Ok(())

@@ -19,7 +19,6 @@ use log::Level;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::disk_machine::leadership";
 
 /// The interval between two requests.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -101,7 +100,6 @@ impl Server {
         log_line(
             cx,
             Level::Info,
-            LOG_TARGET,
             "campaigning, because the leader is slow, behind or has failed",
         );
         // An election can be lost to the leader's latest entry, unless the leader pauses first. One that asks

@@ -13,7 +13,6 @@ use devts::NodeId;
 use log::Level;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::election";
 
 /// After the leader has left the view, the voters campaign one after the other, this far apart, to avoid a
 /// split vote.
@@ -49,7 +48,7 @@ impl Member {
         };
         self.known.logged_term = term;
         let name = self.known.name(leader);
-        log_line(cx, Level::Info, LOG_TARGET, format_args!("{name} is the leader in term {term}"));
+        log_line(cx, Level::Info, format_args!("{name} is the leader in term {term}"));
     }
 
     /// Restarts the timer if the Raft core has asked for that.
@@ -128,7 +127,7 @@ impl Member {
         }
         match self.replica.obstacle(|disk| self.is_voter_present(disk), &self.leadership.timer, cx.now()) {
             None if self.may_campaign() => self.start_pre_vote(common, cx),
-            Some(Obstacle::Founder) => warn_throttled(cx, LOG_TARGET, "founder", self.wait_for_founder()),
+            Some(Obstacle::Founder) => warn_throttled(cx, "founder", self.wait_for_founder()),
             None | Some(Obstacle::NoQuorum | Obstacle::MissingEntries) => {}
         }
     }

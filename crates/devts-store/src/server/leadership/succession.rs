@@ -28,7 +28,6 @@ use log::Level;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::succession";
 
 /// The time for each step: for the successor to catch up, for the response to reach it, and for its request
 /// for votes to reach the leader.
@@ -218,7 +217,7 @@ impl Member {
             let is_in_time = |pause| cx.now() + STEP.max(member.persistence.vote_delay()) < asked_at + pause;
             let attempt = match response {
                 Ok(Some(pause)) if is_in_time(pause) && member.may_succeed(term, common, cx.now()) => {
-                    log_line(cx, Level::Info, LOG_TARGET, "taking over the leadership, as requested");
+                    log_line(cx, Level::Info, "taking over the leadership, as requested");
                     member.replica.on_timeout();
                     Attempt::Campaigns(member.replica.term())
                 }

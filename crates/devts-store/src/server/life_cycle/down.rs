@@ -21,7 +21,6 @@ use futures_util::future::join_all;
 use log::Level;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::down";
 
 /// The pause between two queries of the peers, and the timeout of each.
 const POLL: Duration = Duration::from_secs(1);
@@ -82,7 +81,7 @@ impl Server {
         };
         let text =
             format!("the store stays down, so that the other stores of this process keep working: {error}");
-        log_line(cx, Level::Error, LOG_TARGET, text);
+        log_line(cx, Level::Error, text);
         let down =
             Down { index, error, do_peers_serve: true, next_poll: cx.now(), other_store_seen_at: cx.now() };
         self.close(Closure::Down, cx);

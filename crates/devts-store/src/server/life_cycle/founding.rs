@@ -22,7 +22,6 @@ use log::Level;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::membership";
 
 const AWAITS_IMPORT: &str = "the databases to import differ, and one of their instances is missing. Start it, or \
     restart all instances to found the store without it";
@@ -132,7 +131,7 @@ impl Blank {
         if matches!(offers.obstacle(), Some(Obstacle::ImportsDiffer)) && !self.known.members.knows_store() {
             if seen.with_differing_imports == 0 {
                 let text = self.known.describe(Obstacle::ImportsDiffer, offers, cx);
-                log_line(cx, Level::Error, LOG_TARGET, text);
+                log_line(cx, Level::Error, text);
             }
             seen.with_differing_imports = seen.with_differing_imports.max(offers.0.len());
         }
@@ -210,7 +209,7 @@ impl Server {
 
     fn found_store(&mut self, founders: BTreeSet<DiskId>, backup: Option<Backup>, cx: &mut Cx) {
         let text = format!("bootstrapping a new store with {} nodes", founders.len());
-        log_line(cx, Level::Info, LOG_TARGET, text);
+        log_line(cx, Level::Info, text);
         let (saved, loaded) = match backup {
             Some(Backup { saved, loaded, .. }) => (saved, Some(loaded)),
             None if self.common.machine_type.is_none() => (DurableState::default(), None),
@@ -228,7 +227,7 @@ impl Server {
         if !self.phase.is_blank_without_backup() && !self.common.replacement.has_received() {
             let text = "joining an existing store, and ignoring the file `backup`. To restore it, start all \
                         nodes with empty directories, and put the file into this node's directory";
-            log_line(cx, Level::Warn, LOG_TARGET, text);
+            log_line(cx, Level::Warn, text);
         }
         self.become_member(founders, DurableState::default(), None, cx);
     }
@@ -237,7 +236,7 @@ impl Server {
     pub(in crate::server) fn yield_to_store(&mut self, founders: BTreeSet<DiskId>, cx: &mut Cx) {
         let text = "the other nodes have founded a store while this node was cut off, so it joins theirs. Its own \
                     has never had a leader";
-        log_line(cx, Level::Warn, LOG_TARGET, text);
+        log_line(cx, Level::Warn, text);
         self.become_blank(cx);
         self.become_member(founders, DurableState::default(), None, cx);
     }

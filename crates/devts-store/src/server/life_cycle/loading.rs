@@ -13,7 +13,6 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::loading";
 
 /// The names under which a slow startup turn is logged.
 pub(in crate::server) const LOADING: &str = "loading the store's state";
@@ -72,7 +71,7 @@ pub(in crate::server) fn watch_loading<F: Future>(
                 let size = format_file_size(activity.bytes() - bytes_of_retries);
                 let text =
                     format!("still loading after {seconds} s: processed {size} in all passes over the data");
-                log_line(&node, Level::Info, LOG_TARGET, text);
+                log_line(&node, Level::Info, text);
             }
         }
         Err(JoinError::Loading { what, after: timeout })

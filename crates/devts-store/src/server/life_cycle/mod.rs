@@ -60,7 +60,6 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::disk";
 
 /// The delay before the journal is reopened after an error.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
@@ -223,7 +222,7 @@ impl Server {
         match fault {
             Fault::Disk(error) => {
                 let text = format!("the store's disk failed, reopening it: {error}");
-                log_line(cx, Level::Error, LOG_TARGET, text);
+                log_line(cx, Level::Error, text);
                 if let Some(member) = self.phase.member() {
                     self.common.index_before_failure = member.peers.durable().index;
                 }
@@ -353,7 +352,7 @@ impl Server {
             }
             Err(error) => {
                 let text = format!("cannot reopen the store's disk, retrying: {error}");
-                warn_throttled(cx, LOG_TARGET, "open", text);
+                warn_throttled(cx, "open", text);
                 server.close(Closure::Failed, cx);
                 server.reopen_after(REOPEN_DELAY, cx);
             }

@@ -21,7 +21,6 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::notes";
 
 const FILE: &str = "devts.notes";
 const PARTIAL_FILE: &str = "devts.notes.partial";
@@ -155,7 +154,7 @@ impl NoteWriter {
             writer.next_write = cx.now();
             if let Err(error) = saved {
                 writer.next_write += RETRY;
-                warn_throttled(cx, LOG_TARGET, "notes", format!("cannot write `{FILE}`, retrying: {error}"));
+                warn_throttled(cx, "notes", format!("cannot write `{FILE}`, retrying: {error}"));
             }
         });
     }

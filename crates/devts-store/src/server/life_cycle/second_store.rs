@@ -17,7 +17,6 @@ use devts::Event;
 use log::Level;
 use serde::{Deserialize, Serialize};
 
-const LOG_TARGET: &str = "devts_nodes::store::server::second_store";
 
 /// Puts a superseded store back into service.
 ///
@@ -88,7 +87,6 @@ impl Known {
                 log_line(
                     cx,
                     Level::Warn,
-                    LOG_TARGET,
                     "an operator has reinstated this store, so it serves again",
                 );
             }
@@ -104,6 +102,6 @@ impl Known {
              and run `devts store reinstate`",
             short(rival.node)
         );
-        log_line(cx, Level::Error, LOG_TARGET, text);
+        log_line(cx, Level::Error, text);
     }
 }

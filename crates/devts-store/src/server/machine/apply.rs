@@ -11,7 +11,6 @@ use devts::__private::as_part_of_turn;
 use log::Level;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::apply";
 
 /// The maximum size of the entries that one turn applies. After a restart there can be millions of entries.
 const TURN_BYTES: usize = 8 << 20;
@@ -36,7 +35,7 @@ impl Member {
                  the same time, committed data can be lost",
                 self.known.members.name(disk)
             );
-            log_line(cx, Level::Warn, LOG_TARGET, text);
+            log_line(cx, Level::Warn, text);
             self.report_rollback(disk, cx);
         }
         self.apply(effects.commit, common, cx)?;

@@ -20,7 +20,6 @@ use devts_proto::sorted::SortedMap;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::machine::divergence";
 
 /// A comparison is overdue after this many periods, but not before [`MIN_OVERDUE`].
 const OVERDUE_PERIODS: u32 = 3;
@@ -75,7 +74,7 @@ fn warn_of_other_orders(name: &str, local: Sample, peers: &[(DiskId, Sample)], c
             "the nodes have the state of `{name}` in different orders. If it contains a `HashSet`, use a \
              `BTreeSet`. Otherwise `apply` depends on the order of a `HashMap`, and replies can differ"
         );
-        warn_throttled(cx, LOG_TARGET, "order", text);
+        warn_throttled(cx, "order", text);
     }
     if equal.any(|other| other.map_order.zip(local.map_order).is_some_and(|(theirs, ours)| theirs != ours)) {
         let text = format!(
@@ -83,7 +82,7 @@ fn warn_of_other_orders(name: &str, local: Sample, peers: &[(DiskId, Sample)], c
              `IndexMap`, so their replies can differ. `apply` probably fills it from a `HashMap` or a `HashSet`: \
              use a `BTreeMap` or a `BTreeSet` for that"
         );
-        warn_throttled(cx, LOG_TARGET, "map order", text);
+        warn_throttled(cx, "map order", text);
     }
 }
 
@@ -130,7 +129,7 @@ impl Member {
             }
         };
         common.machine.mark_diverged();
-        warn_throttled(cx, LOG_TARGET, advice, format_args!("{problem}. {advice}"));
+        warn_throttled(cx, advice, format_args!("{problem}. {advice}"));
         Ok(())
     }
 
@@ -180,7 +179,7 @@ impl Member {
                 "no comparison of the replicas has completed for {} min: {cause}",
                 waited.as_secs() / 60
             );
-            warn_throttled(cx, LOG_TARGET, "overdue", &text);
+            warn_throttled(cx, "overdue", &text);
             comparisons.overdue = Some(text);
         }
     }

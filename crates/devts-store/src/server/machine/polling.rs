@@ -21,7 +21,6 @@ use log::Level;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::machine::polling";
 
 /// How long a node waits for the responses.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -298,7 +297,7 @@ impl Member {
                  misread it: deploy the newer release here",
                 known.members.name(disk)
             );
-            log_line(cx, Level::Warn, LOG_TARGET, text);
+            log_line(cx, Level::Warn, text);
         }
         if let Some(index) = info.split {
             known.split.adopt(index, cx);

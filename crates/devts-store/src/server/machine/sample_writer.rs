@@ -13,7 +13,6 @@ use crate::support::logging::warn_throttled;
 use devts::toolkit::unblock_disk;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::machine::sample_writer";
 
 /// How long the commands must have paused, and the shortest time between two writes.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -86,7 +85,7 @@ impl Member {
                 }
                 Err(why) => {
                     writer.next_write = cx.now() + rest.max(PAUSE);
-                    warn_throttled(cx, LOG_TARGET, "sample", why);
+                    warn_throttled(cx, "sample", why);
                 }
             }
             Ok(())

@@ -8,7 +8,6 @@ use devts::toolkit::unblock_disk;
 use log::Level;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::machine::skips";
 
 /// How long a stopping node waits for the removal of its mark.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -34,7 +33,7 @@ impl Server {
         let setting = Setting::Skip.name_on(cx);
         for (id, index) in triage.skips.take_unreported() {
             let text = format!("skipped command {index} because of {setting}{id:016x}. It has no effect");
-            log_line(cx, Level::Warn, LOG_TARGET, text);
+            log_line(cx, Level::Warn, text);
         }
         let Some(member) = self.phase.member() else { return };
         if !self.common.note_writer.is_saved(&member.known) {
@@ -45,7 +44,7 @@ impl Server {
                 "this node no longer needs {setting}{id:016x}, and its backups no longer contain that command. \
                  An instance that is still down needs it, and so does an older backup"
             );
-            log_line(cx, Level::Info, LOG_TARGET, text);
+            log_line(cx, Level::Info, text);
         }
     }
 }

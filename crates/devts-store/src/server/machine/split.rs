@@ -14,7 +14,6 @@ use crate::support::logging::log_line;
 use log::Level;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::machine::split";
 
 #[derive(Debug, Default)]
 pub(in crate::server) struct Split {
@@ -48,7 +47,7 @@ impl Split {
     pub(in crate::server) fn adopt(&mut self, index: u64, cx: &Cx) {
         if self.index.is_none() {
             self.index = Some(index);
-            self.alarm().into_iter().for_each(|alarm| log_line(cx, Level::Error, LOG_TARGET, alarm));
+            self.alarm().into_iter().for_each(|alarm| log_line(cx, Level::Error, alarm));
         }
     }
 }

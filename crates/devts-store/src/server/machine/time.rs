@@ -8,7 +8,6 @@ use crate::storage::record::DiskId;
 use crate::support::logging::warn_throttled;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::machine::polling";
 
 /// A schedule waits for its node's wall clock if that is behind the median by no more than this.
 const MAX_LAG: Duration = Duration::from_secs(1);
@@ -72,7 +71,7 @@ impl Common {
                  right, so schedules may run early or late by that much. Check the time synchronisation of \
                  these machines"
             );
-            warn_throttled(cx, LOG_TARGET, "clock majority", text);
+            warn_throttled(cx, "clock majority", text);
         }
     }
 
@@ -86,7 +85,7 @@ impl Common {
                 "the wall clock of this node is {offset:.0?} {direction} the median of its store's nodes. \
                  Commands and schedules use the median; check the time synchronisation of these machines"
             );
-            warn_throttled(cx, LOG_TARGET, "clock offset", text);
+            warn_throttled(cx, "clock offset", text);
         }
         // This can only happen in a single-node store, or with a majority of wrong clocks.
         let ahead = self.machine.time().saturating_sub(median.max(wall));
@@ -96,7 +95,7 @@ impl Common {
                  until the clocks catch up. Check the time synchronisation of the store's machines",
                 self.machine_type.name
             );
-            warn_throttled(cx, LOG_TARGET, "frozen time", text);
+            warn_throttled(cx, "frozen time", text);
         }
     }
 }

@@ -15,7 +15,6 @@ use log::Level;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::rollback";
 
 /// How long a node abstains before it logs what it is waiting for.
 const WARN_AFTER: Duration = Duration::from_secs(5);
@@ -65,7 +64,7 @@ impl Rollback {
             let text = "this node's disk holds less than it had acknowledged: it was restored from an old copy, \
                         such as a volume snapshot, is damaged, or does not honor fsync. The node does not vote \
                         until it has caught up";
-            log_line(cx, Level::Warn, LOG_TARGET, text);
+            log_line(cx, Level::Warn, text);
             let now = cx.now();
             self.abstention = Some(Abstention { since: now, term, target: None, next_request: now });
         }
@@ -124,14 +123,14 @@ impl Member {
             if self.peers.durable().index >= target {
                 self.known.rollback.abstention = None;
                 self.peers.forget_loss(self.known.me);
-                log_line(cx, Level::Info, LOG_TARGET, "this node has caught up, and votes again");
+                log_line(cx, Level::Info, "this node has caught up, and votes again");
             }
             return;
         }
         if cx.now() >= abstention.since + WARN_AFTER {
             let text = "the store has no leader, and this node cannot vote because its disk is an old copy. Start \
                         all voters. If that does not help, run `devts store recover`";
-            warn_throttled(cx, LOG_TARGET, "abstaining", text);
+            warn_throttled(cx, "abstaining", text);
         }
         let Some(leader) = leader.filter(|_| cx.now() >= abstention.next_request) else { return };
         abstention.next_request = cx.now() + INTERVAL;

@@ -107,7 +107,7 @@ impl Member {
         self.persistence.checkpoints.finish(stored.is_ok(), cx.now());
         let Err(error) = stored else { return self.persistence.retention.on_checkpoint(cx.now()) };
         let text = format!("cannot write a checkpoint, so the store's journal keeps growing: {error}");
-        warn_throttled(cx, LOG_TARGET, "checkpoint", text);
+        warn_throttled(cx, "checkpoint", text);
         if is_full(&error) {
             common.machine.scratch.on_disk_full();
             self.give_up_retained_log(error, common, cx);

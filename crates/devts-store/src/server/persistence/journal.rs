@@ -18,7 +18,6 @@ use log::Level;
 use std::io;
 use std::time::Duration;
 
-pub(super) const LOG_TARGET: &str = "devts_nodes::store::server::disk";
 
 /// The delay before a write is retried on a full disk.
 const FULL_RETRY: Duration = Duration::from_secs(1);
@@ -147,7 +146,7 @@ impl Member {
 
     fn on_disk_full(&mut self, error: &io::Error, common: &Common, cx: &Cx) {
         if !self.persistence.is_full() {
-            log_line(cx, Level::Error, LOG_TARGET, "the store's disk is full, waiting for free space");
+            log_line(cx, Level::Error, "the store's disk is full, waiting for free space");
             // This node sends nothing now, so another one will soon be elected, and the pending writes may
             // never be committed.
             self.proposals.abandon_writes();

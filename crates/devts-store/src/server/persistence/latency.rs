@@ -6,7 +6,6 @@ use devts::__private::health::{Pauses, Stopwatch};
 use devts::Cluster;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::raft::latency";
 
 /// A write that takes longer than this, and four times as long as the previous one, is considered hung. The
 /// leader then stops sending heartbeats, so that another node is elected.
@@ -79,7 +78,7 @@ impl DiskLatency {
                 "the store's disk is slow: a write took {latency:.1?}. Leases shorter than ten times that \
                  may expire"
             );
-            warn_throttled(node, LOG_TARGET, "slow disk", text);
+            warn_throttled(node, "slow disk", text);
         }
         latency
     }

@@ -21,7 +21,6 @@ use futures_util::future::join_all;
 use std::fmt::Display;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::retention";
 
 /// The maximum size of the entries in one file. It matches the largest group commit, so that the retained log
 /// keeps up with the journal.
@@ -207,7 +206,7 @@ impl Member {
             "cannot retain the Raft log for absent followers, so they will need a snapshot: {cause}. Check the \
              disk and its free space"
         );
-        warn_throttled(cx, LOG_TARGET, "retain", text);
+        warn_throttled(cx, "retain", text);
         self.retain_log(common, cx);
     }
 
@@ -228,7 +227,7 @@ impl Member {
                 let follower = member.known.members.name(to);
                 let text =
                     format!("cannot read `{}`, so {follower} gets a snapshot: {error}", path.display());
-                warn_throttled(cx, LOG_TARGET, "read retained", text);
+                warn_throttled(cx, "read retained", text);
                 member.persistence.retention.log.drop_through(file);
             }
             member.replica.on_retained_read(to, read.ok());

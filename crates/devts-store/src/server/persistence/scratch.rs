@@ -10,7 +10,6 @@ use crate::support::logging::log_line;
 use devts::toolkit::unblock_disk;
 use log::Level;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::machine::scratch";
 
 impl Member {
     pub(in crate::server) fn maintain_scratch(&mut self, common: &Common, cx: &Cx) -> Result<(), Fault> {
@@ -27,7 +26,7 @@ impl Member {
             "cannot keep the encoded state on disk: {error}. This node keeps it in memory until it \
              restarts. Check the disk and its free space"
         );
-        log_line(cx, Level::Warn, LOG_TARGET, text);
+        log_line(cx, Level::Warn, text);
         match problem {
             Problem::Unwritable(_) => {
                 let scratch = scratch.clone();

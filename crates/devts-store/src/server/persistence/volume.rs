@@ -163,7 +163,7 @@ impl Member {
 
 fn log_shortage(short: Option<Budget>, cx: &Cx) {
     let Some(budget) = short else {
-        return log_line(cx, Level::Info, LOG_TARGET, "the store's volume has enough free space again");
+        return log_line(cx, Level::Info, "the store's volume has enough free space again");
     };
     let text = format!(
         "the store's volume is nearly full: {} are free, and the reserve is {}. While that holds for most \
@@ -172,5 +172,5 @@ fn log_shortage(short: Option<Budget>, cx: &Cx) {
         format_file_size(budget.space.available),
         format_file_size(budget.reserve())
     );
-    log_line(cx, Level::Warn, LOG_TARGET, text);
+    log_line(cx, Level::Warn, text);
 }

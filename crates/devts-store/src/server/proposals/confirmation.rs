@@ -19,7 +19,6 @@ use devts::membership::Life;
 use devts::{Cluster, NodeId};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::machine::admission";
 
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// The target size of the commands in one query. The last command may exceed it.
@@ -102,7 +101,7 @@ impl Member {
                 }
                 Some(Obstacle::Absent(disk)) => {
                     let text = format!("a command is held back: {}", self.describe_absence(disk));
-                    warn_throttled(cx, LOG_TARGET, "held command", text);
+                    warn_throttled(cx, "held command", text);
                     let node = self.known.members.last_node(disk).or(NodeId::new(disk));
                     let error = node.map_or(StoreError::NoMajority, |node| StoreError::Unresponsive { node });
                     confirmation.retry_later(error);

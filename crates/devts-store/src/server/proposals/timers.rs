@@ -22,7 +22,6 @@ use devts::membership::Life;
 use devts::{Cluster, NodeId};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::machine::timers";
 
 /// The maximum number of ticks in a batch. Only one batch is in the log unapplied, so this is the most timers
 /// that another command waits for.
@@ -136,7 +135,7 @@ impl Member {
     fn hold_timers(&mut self, why: &str, common: &Common, cx: &Cx) {
         self.proposals.ticker.retry_at = cx.now() + QUERY_TIMEOUT;
         let text = format!("the timers of `{}` are held back: {why}", common.machine_type.name);
-        warn_throttled(cx, LOG_TARGET, "held timers", text);
+        warn_throttled(cx, "held timers", text);
     }
 
     /// Returns the time that a tick would get now, or `None` if this node has no ticks to append.

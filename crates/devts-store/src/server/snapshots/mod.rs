@@ -33,7 +33,6 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::snapshot";
 
 /// How often a snapshot checks whether the compaction or the other snapshot that it waits for has ended.
 const POLL: Duration = Duration::from_millis(50);
@@ -120,7 +119,7 @@ impl Member {
         };
         let text =
             format!("sending the state of `{}` ({len}) to node {}", common.machine_type.name, short(node));
-        log_line(cx, Level::Info, LOG_TARGET, text);
+        log_line(cx, Level::Info, text);
         let sent = send(Cluster::clone(cx), node, packet, state, image);
         self.then(cx, sent, move |member, common, cx, sent| {
             member.transfers.finish_sending(to, node, cx.now()); // after a failure, Raft requests another snapshot
@@ -129,7 +128,7 @@ impl Member {
             }
             if let Err(Interruption::Stalled(why) | Interruption::Unreadable(why)) = sent {
                 let text = format!("cannot send a snapshot to node {}, retrying: {why}", short(node));
-                warn_throttled(cx, LOG_TARGET, "send", text);
+                warn_throttled(cx, "send", text);
             }
             Ok(())
         });
@@ -206,7 +205,7 @@ impl Member {
 
     fn abandon_snapshot(&mut self, term: u64, why: String, cx: &Cx) {
         let text = format!("cannot receive a snapshot, waiting for another: {why}");
-        warn_throttled(cx, LOG_TARGET, "receive", text);
+        warn_throttled(cx, "receive", text);
         self.transfers.fail_receiving(term, why, cx.now());
     }
 

@@ -23,7 +23,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use usage::report_map_usage;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::status";
 
 /// The name of a gauge, its help text, and a function that computes its value.
 type Gauge<T> = (&'static str, &'static str, fn(&T) -> u64);
@@ -181,7 +180,7 @@ impl Server {
             && let Err(error) = common.machine.read(|state| state.publish_gauges(cx, self.time(cx)))
         {
             let text = format!("cannot publish the gauges of `{}`: {error}", common.machine_type.name);
-            warn_throttled(cx, LOG_TARGET, "gauges", text);
+            warn_throttled(cx, "gauges", text);
         }
     }
 }

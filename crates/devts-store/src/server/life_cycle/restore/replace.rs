@@ -26,7 +26,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::restore::replace";
 
 /// How often a restore checks whether the backup of the previous one has been removed.
 const REMOVAL_POLL: Duration = Duration::from_millis(50);
@@ -167,7 +166,7 @@ impl Server {
         let lost = is_recovery.then(|| earlier.unwrap_or(survey.founders));
         let text =
             format!("replacing this node's replica with a backup. {}", self.common.host.effect_of_restore());
-        log_line(cx, Level::Warn, LOG_TARGET, text);
+        log_line(cx, Level::Warn, text);
         self.restore(file, lost, reply, cx);
     }
 

@@ -14,7 +14,6 @@ use log::Level;
 use std::path::PathBuf;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::restore::unused";
 
 /// How long a starting node waits for its peers to say whether they have a store.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -56,7 +55,7 @@ impl Server {
                 file.display(),
                 target.display()
             );
-            log_line(cx, Level::Warn, LOG_TARGET, text);
+            log_line(cx, Level::Warn, text);
         }
         Ok(())
     }

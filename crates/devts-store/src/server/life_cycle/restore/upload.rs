@@ -29,7 +29,6 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::restore::upload";
 
 /// How often a request checks whether the work that it waits for has completed.
 const POLL: Duration = Duration::from_millis(50);
@@ -166,7 +165,7 @@ impl Common {
             server.common.replacement.is_checking = false;
             let checked = checked.map_err(|why| format!("cannot restore this backup: {why}"));
             // The response can be lost, and a repeated request finds no upload.
-            checked.as_ref().err().inspect(|why| log_line(cx, Level::Warn, LOG_TARGET, why));
+            checked.as_ref().err().inspect(|why| log_line(cx, Level::Warn, why));
             next(server, cx, checked.map_err(Error::msg));
         };
         cx.then(decoded, move |server, cx, decoded| match (decoded, trial) {

@@ -14,7 +14,6 @@ use log::Level;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::shutdown::departure";
 
 /// A quorum that was lost less than this long before the stop signal is expected to return.
 const RECENT: Duration = Duration::from_secs(10);
@@ -105,7 +104,7 @@ impl Departure {
         if !self.has_failed {
             let text = "stopping, although no leader has confirmed the handover before the deadline of the stop. \
                         If calls fail with `NoMajority`, restart this node with its directory";
-            log_line(cx, Level::Warn, LOG_TARGET, text);
+            log_line(cx, Level::Warn, text);
         }
     }
 
@@ -120,7 +119,7 @@ impl Departure {
         } else if member.is_some_and(|member| self.strands_peer(member, cx)) {
             let text = "most voters have been stopped, so the remaining instances have no quorum. Unless you are \
                         shutting down the cluster, restart this instance with its directory";
-            log_line(cx, Level::Warn, LOG_TARGET, text);
+            log_line(cx, Level::Warn, text);
         }
     }
 }

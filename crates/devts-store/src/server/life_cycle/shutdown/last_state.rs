@@ -17,7 +17,6 @@ use devts::toolkit::unblock_disk;
 use log::Level;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "devts_nodes::store::server::shutdown::last_state";
 
 /// The time for a small state, after which the disk is taken to hang.
 const MIN_TIME: Duration = Duration::from_secs(4);
@@ -40,7 +39,7 @@ impl Server {
             let text = format!(
                 "cannot store the state before stopping, so the next start replays its last commands: {why}"
             );
-            log_line(cx, Level::Warn, LOG_TARGET, text);
+            log_line(cx, Level::Warn, text);
         }
     }
 }
