@@ -1,8 +1,9 @@
 //! The general-purpose [`Error`] for handlers and `main`, and the messages that several error types share.
 
 use devts_codec::encode::CodecError;
+use std::any::Any;
 use std::error::Error as StdError;
-use std::fmt;
+use std::{fmt, io};
 
 /// The result type of handlers, hooks and `main`. Plain `devts::Result` is `Result<(), devts::Error>`.
 ///
@@ -24,7 +25,8 @@ use std::fmt;
 /// ```
 pub type Result<T = ()> = std::result::Result<T, Error>;
 
-/// A type-erased error with its chain of sources. Any `std::error::Error` converts to it with `?`.
+/// The error of handlers, hooks and `main`, which is that of [anyhow](https://docs.rs/anyhow). Any
+/// `std::error::Error` converts to it with `?`.
 ///
 /// The specific error types of devts are in the [`errors`](crate::errors) module.
 ///
@@ -37,64 +39,19 @@ pub type Result<T = ()> = std::result::Result<T, Error>;
 /// }
 /// assert!(parse("x").unwrap_err().downcast_ref::<std::num::ParseIntError>().is_some());
 /// ```
-///
-/// # With anyhow
-///
-/// Enable the feature `anyhow` of devts, and `?` converts this type to `anyhow::Error`. Like that type, it
-/// does not implement `std::error::Error`, so convert it before you call `.context(..)`. The specific error
-/// types need no conversion. For the other direction, use [`Error::from_boxed`].
-///
-/// ```no_run
-/// use anyhow::Context;
-///
-/// #[tokio::main]
-/// async fn main() -> anyhow::Result<()> {
-///     let process = devts::Process::from_env().context("cannot read the settings")?;
-///     let disk = process.disk("data").map_err(anyhow::Error::from).context("cannot open the disk")?;
-///     // Join the nodes here.
-///     process.run_until(serve()).await?;
-///     Ok(())
-/// }
-///
-/// async fn serve() -> anyhow::Result<()> {
-///     std::future::pending().await
-/// }
-/// ```
-pub struct Error(Box<dyn StdError + Send + Sync>);
+pub type Error = anyhow::Error;
 
-impl Error {
-    /// Creates an error from a message.
-    pub fn msg(text: impl fmt::Display) -> Error {
-        Error(text.to_string().into())
-    }
+pub(crate) type Boxed = Box<dyn StdError + Send + Sync>;
 
-    /// Wraps an error that `?` cannot convert, such as a boxed error or an `anyhow::Error`. Its sources are
-    /// preserved.
-    ///
-    /// ```
-    /// fn parse(text: &str) -> Result<i64, Box<dyn std::error::Error + Send + Sync>> {
-    ///     Ok(text.parse()?)
-    /// }
-    /// let result: devts::Result<i64> = parse("x").map_err(devts::Error::from_boxed);
-    /// assert!(result.is_err());
-    /// ```
-    pub fn from_boxed(error: impl Into<Box<dyn StdError + Send + Sync>>) -> Error {
-        Error(error.into())
-    }
-
-    /// Returns the wrapped error if it is of type `T`.
-    pub fn downcast_ref<T: StdError + 'static>(&self) -> Option<&T> {
-        self.0.downcast_ref()
-    }
-
-    /// Returns an iterator over the error and its sources, outermost first.
-    pub fn chain(&self) -> impl Iterator<Item = &(dyn StdError + 'static)> {
-        chain(&*self.0)
-    }
-
-    /// Formats the error and its sources on one line. This is how errors are sent to other nodes.
-    pub(crate) fn line(&self) -> String {
-        line(&*self.0)
+/// Converts an error of the user's, which may be a string or a boxed error too. Boxing hides a type from
+/// `downcast_ref`, so the two types that servers fail with are kept out of the box.
+pub(crate) fn erase<E: Into<Boxed> + 'static>(error: E) -> Error {
+    match (Box::new(error) as Box<dyn Any>).downcast::<Error>() {
+        Ok(error) => *error,
+        Err(other) => {
+            let boxed: Boxed = (*other.downcast::<E>().expect("it has just been boxed")).into();
+            boxed.downcast::<io::Error>().map_or_else(Error::from_boxed, |error| Error::new(*error))
+        }
     }
 }
 
@@ -111,63 +68,12 @@ impl fmt::Display for UnusableState {
 
 impl StdError for UnusableState {}
 
-/// Formats an error and its sources on one line, for logging.
+/// Formats an error and its sources on one line, for logs and for other nodes. Leaves out a source that the
+/// previous message already quotes, as the errors of some libraries do.
 pub(crate) fn line(error: &(dyn StdError + 'static)) -> String {
-    messages(error).join(": ")
-}
-
-/// Returns the messages of an error and its sources, except those that the previous message already quotes.
-fn messages(error: &(dyn StdError + 'static)) -> Vec<String> {
-    let mut messages: Vec<String> = chain(error).map(ToString::to_string).collect();
+    let mut messages: Vec<String> = anyhow::Chain::new(error).map(ToString::to_string).collect();
     messages.dedup_by(|cause, previous| previous.ends_with(&format!(": {cause}")));
-    messages
-}
-
-fn chain<'a>(first: &'a (dyn StdError + 'static)) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
-    fn cause<'a>(error: &&'a (dyn StdError + 'static)) -> Option<&'a (dyn StdError + 'static)> {
-        let error: &'a (dyn StdError + 'static) = *error;
-        error.source()
-    }
-    std::iter::successors(Some(first), cause)
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-/// Prints the error, followed by each source on its own line. This is the output when `main` returns an
-/// error.
-impl fmt::Debug for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&messages(&*self.0).join("\n  caused by: "))
-    }
-}
-
-impl<E: StdError + Send + Sync + 'static> From<E> for Error {
-    fn from(error: E) -> Error {
-        Error(Box::new(error))
-    }
-}
-
-impl From<Error> for Box<dyn StdError + Send + Sync> {
-    fn from(error: Error) -> Self {
-        error.0
-    }
-}
-
-impl From<Error> for Box<dyn StdError> {
-    fn from(error: Error) -> Self {
-        error.0
-    }
-}
-
-#[cfg(feature = "anyhow")]
-impl From<Error> for anyhow::Error {
-    fn from(error: Error) -> Self {
-        anyhow::Error::from_boxed(error.0)
-    }
+    messages.join(": ")
 }
 
 // Messages that several error types share.
@@ -217,7 +123,7 @@ pub(crate) fn bad_name(f: &mut fmt::Formatter<'_>, name: &str) -> fmt::Result {
 
 #[cfg(test)]
 mod tests {
-    use super::Error;
+    use super::{Error, erase, line};
     use crate::config::NotLoopback;
 
     #[test]
@@ -227,10 +133,22 @@ mod tests {
             address: ([127, 0, 0, 1], 1).into(),
             source,
         });
-        assert_eq!(format!("{error:?}"), "cannot listen on 127.0.0.1:1\n  caused by: taken");
-        assert_eq!(error.line(), "cannot listen on 127.0.0.1:1: taken");
+        assert_eq!(line(&*error), "cannot listen on 127.0.0.1:1: taken");
         assert!(error.downcast_ref::<crate::node_core::join_error::JoinError>().is_some());
         assert!(error.downcast_ref::<NotLoopback>().is_none());
-        assert_eq!(Error::msg("one").line(), "one");
+    }
+
+    #[test]
+    fn failed_hook_is_named_once() {
+        let hook = Error::msg("no socket").context("cannot connect");
+        let error = Error::from(crate::errors::JoinError::Hook(hook));
+        assert_eq!(format!("{error:#}"), "cannot start the node: cannot connect: no socket");
+    }
+
+    #[test]
+    fn erased_errors_keep_their_type_or_their_text() {
+        assert!(erase(std::io::Error::other("taken")).is::<std::io::Error>());
+        assert!(erase(Error::new(std::fmt::Error).context("outer")).is::<std::fmt::Error>());
+        assert_eq!(erase("plain").to_string(), "plain");
     }
 }

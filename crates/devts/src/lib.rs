@@ -165,7 +165,6 @@
 //! | `cbor` | An encoding that lets schemas evolve without new versions. See [`codecs`]. |
 //! | `metrics` | Export of each node's counters and gauges through the `metrics` crate. |
 //! | `tracing` | Spans for handlers and requests, and distributed traces. See [`traces`]. |
-//! | `anyhow` | Conversion of [`Error`] into `anyhow::Error` with `?`. |
 //!
 //! # Log targets
 //!

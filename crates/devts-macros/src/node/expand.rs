@@ -202,7 +202,7 @@ fn body(krate: &Path, handler: &Handler, event: &Ident, cx: &Ident) -> TokenStre
 }
 
 /// Wraps `value` in code that converts errors which do not implement `std::error::Error`, such as
-/// `anyhow::Error`. `wanted` is a `PhantomData` that carries the reply type.
+/// strings. `wanted` is a `PhantomData` that carries the reply type.
 fn convert_error(krate: &Path, wanted: &TokenStream, value: &TokenStream) -> TokenStream {
     quote! {{
         #[allow(unused_imports)]

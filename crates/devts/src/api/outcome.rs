@@ -4,7 +4,7 @@ use crate::api::context::Context;
 use crate::api::node::{Answer, Node};
 use crate::api::reply::Replier;
 use crate::api::turn::Turn;
-use crate::error::Error;
+use crate::error::{self, Error};
 use crate::message::rejected::Rejected;
 use crate::node_core::Core;
 use devts_codec::encode::DecodeError;
@@ -70,7 +70,7 @@ impl Failure {
     pub(crate) fn line(&self) -> String {
         match self {
             Failure::Decode(error) => format!("cannot decode the event: {error}"),
-            Failure::Handler(error) => error.line(),
+            Failure::Handler(error) => error::line(error.as_ref()),
         }
     }
 

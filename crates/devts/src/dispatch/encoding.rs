@@ -2,7 +2,7 @@
 
 use super::Dispatch;
 use crate::api::state_hooks::{Encoded, Snapshot};
-use crate::error::Result;
+use crate::error::{self, Result};
 use crate::node_core::Core;
 use crate::node_core::turn::{TurnMarker, guard, text};
 use crate::sync::on_disk;
@@ -47,7 +47,7 @@ impl Dispatch {
         let mark = TurnMarker::new(&self.core);
         let hook = || finish(self.node.snapshot()?);
         let result = self.scheduler.timed(&self.core, "snapshot", || guard(mark, hook));
-        self.finish_turn(result).ok_or("`snapshot` panicked")?.map_err(|error| error.line())
+        self.finish_turn(result).ok_or("`snapshot` panicked")?.map_err(|error| error::line(error.as_ref()))
     }
 }
 
@@ -66,7 +66,7 @@ pub(super) async fn encode_in_background<T: Send + 'static>(
     finish: impl FnOnce(Encoded) -> T + Send + 'static,
 ) -> std::result::Result<T, String> {
     let encode = move || match catch_unwind(AssertUnwindSafe(|| snapshot.encode())) {
-        Ok(encoded) => encoded.map(finish).map_err(|error| error.line()),
+        Ok(encoded) => encoded.map(finish).map_err(|error| error::line(error.as_ref())),
         Err(panic) => Err(format!("its `Serialize` panicked: {}", text(&*panic))),
     };
     on_disk(core.runtime.clone(), encode).await

@@ -1,6 +1,6 @@
 //! The reports that are passed to the `rejected` hook.
 
-use crate::error::Error;
+use crate::error::{self, Error};
 use devts_codec::encode::DecodeError;
 use devts_proto::engine::Undeliverable;
 use devts_proto::{Life, NodeId};
@@ -88,7 +88,7 @@ impl fmt::Display for Rejected {
                 write!(f, "cannot decode event `{name}` of node {}: {error}", from.node)
             }
             Rejected::Failed { from, name, error } => {
-                write!(f, "the handler of event `{name}` of node {} failed: {}", from.node, error.line())
+                write!(f, "the handler of event `{name}` of node {} failed: {}", from.node, error::line(error.as_ref()))
             }
             Rejected::Panicked { from, name, text } => {
                 write!(f, "the handler of event `{name}` of node {} panicked: {text}", from.node)

@@ -4,7 +4,7 @@ use super::{Process, systemd};
 use crate::api::cluster::Cluster;
 use crate::api::handle::{StopError, failure};
 use super::stop_order::stop_all;
-use crate::error::{Error, Result};
+use crate::error::{self, Error, Result};
 use crate::node_core::Core;
 use crate::node_core::grace::Phase;
 use crate::runtimes::{deadline_is_near, is_deadline_near, program_is_stopping};
@@ -15,7 +15,6 @@ use devts_proto::claim::GUEST;
 use futures_util::FutureExt;
 use futures_util::future::{Either, join, select, select_all};
 use log::Level;
-use std::error::Error as StdError;
 use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
@@ -50,9 +49,9 @@ impl Outcome for () {
     }
 }
 
-impl<T, E: Into<Box<dyn StdError + Send + Sync>>> Outcome for std::result::Result<T, E> {
+impl<T, E: Into<error::Boxed> + 'static> Outcome for std::result::Result<T, E> {
     fn into_result(self) -> Result {
-        self.map(drop).map_err(Error::from_boxed)
+        self.map(drop).map_err(error::erase)
     }
 }
 
@@ -61,7 +60,7 @@ impl<T, E: Into<Box<dyn StdError + Send + Sync>>> Outcome for std::result::Resul
 fn conclude(earlier_failure: Option<StopError>, served: Result, stopped: Result) -> Result {
     let Some(failure) = earlier_failure else { return served.and(stopped) };
     if let Err(error) = served {
-        log::warn!(target: "devts", "the server has failed after a node did: {}", error.line());
+        log::warn!(target: "devts", "the server has failed after a node did: {}", error::line(error.as_ref()));
     }
     Err(failure.into())
 }

@@ -8,7 +8,7 @@ use super::panics;
 use super::recorder::Recorder;
 use crate::api::handle::NodeHandle;
 use crate::api::node::Node;
-use crate::error::Result;
+use crate::error::{self, Result};
 use crate::sync::lock;
 use devts_sim::check::register;
 use devts_sim::{Fault, FaultError, MachineId, Rng};
@@ -131,7 +131,7 @@ impl RunData {
         lock(&self.tasks).running.remove(&number);
         match result {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => recorder.fail(Broken::Workload { error: error.line() }),
+            Ok(Err(error)) => recorder.fail(Broken::Workload { error: error::line(error.as_ref()) }),
             Err(_) => recorder.fail(Broken::Panicked { text: panics::take().join("; then ") }),
         }
     }

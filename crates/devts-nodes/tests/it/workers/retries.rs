@@ -134,20 +134,15 @@ fn short_backoff_slows_down_after_twenty_attempts() {
 }
 
 /// The number of ways in which [`wrap`] passes an error on.
-const WRAPPINGS: u64 = 6;
+const WRAPPINGS: u64 = 5;
 
 fn wrap(retry: Retry, wrapping: u64) -> Result {
     let result = Err::<(), _>(retry);
     match wrapping {
         0 => Ok(result?),
-        1 => result.map_err(anyhow::Error::from).map_err(Error::from_boxed),
-        2 => result.context("cannot send").map_err(Error::from_boxed),
-        3 => result.map_err(anyhow::Error::from).context("inner").context("outer").map_err(Error::from_boxed),
-        4 => result
-            .map_err(Error::from)
-            .map_err(anyhow::Error::from)
-            .context("outer")
-            .map_err(Error::from_boxed),
+        1 => result.map_err(|retry| Error::from_boxed(retry.into())),
+        2 => result.context("cannot send"),
+        3 => result.context("inner").context("outer"),
         _ => Ok(result.map_err(std::io::Error::other)?),
     }
 }

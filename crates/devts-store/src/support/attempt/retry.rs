@@ -24,7 +24,7 @@ use std::time::{Duration, UNIX_EPOCH};
 /// ```
 ///
 /// It takes effect anywhere in the chain of [sources](Error::source) of the handler's error, so it can pass
-/// through `?`, [`devts::Error`], `anyhow` with its context, and error types of your own. If the chain has
+/// through `?`, through the context of a [`devts::Error`], and through error types of your own. If the chain has
 /// several, the outermost one counts.
 #[derive(Debug)]
 #[must_use = "a `Retry` has no effect unless the handler returns it"]
@@ -32,7 +32,7 @@ pub struct Retry(Decision);
 
 /// The source of a [`Retry`].
 ///
-/// Wrappers such as a boxed `anyhow::Error`, an `io::Error` and a transparent error hide the type of the
+/// Wrappers such as a boxed error, an `io::Error` and a transparent error hide the type of the
 /// error that they hold, but pass on its source. So the decision is recognized one step down the chain.
 #[derive(Debug)]
 pub(super) enum Decision {

@@ -1,6 +1,7 @@
 //! Checks a backup against this node, and installs it.
 
 use super::Served;
+use crate::error;
 use crate::api::state_hooks::Snapshot;
 use crate::api::state_type::Fields;
 use crate::dispatch::Dispatch;
@@ -71,9 +72,9 @@ impl Dispatch {
         let split = on_disk(self.core.runtime.clone(), move || SavedState::split(uploaded)).await;
         let (saved, mut state) = split.ok_or("the state is damaged, or is from a later release")?;
         self.check_backup_schema(&saved.schema)?;
-        let unread = Unread::take_from(&mut state).map_err(|error| error.line())?;
+        let unread = Unread::take_from(&mut state).map_err(|error| error::line(error.as_ref()))?;
         let events = saved.events().ranges();
-        let incoming = self.read_incoming(state, events, unread).await.map_err(|error| error.line())?;
+        let incoming = self.read_incoming(state, events, unread).await.map_err(|error| error::line(error.as_ref()))?;
         Ok((saved, incoming))
     }
 
@@ -91,7 +92,7 @@ impl Dispatch {
         }
         let len = incoming.state.bytes.len();
         let result = self.apply_incoming(merging, incoming).await;
-        self.finish_turn(result).ok_or("its hook has panicked")?.map_err(|error| error.line())?;
+        self.finish_turn(result).ok_or("its hook has panicked")?.map_err(|error| error::line(error.as_ref()))?;
 
         // A backup is missing the later changes of its lineages, and no event shows those that calls have
         // made. So an old disk must merge this state, unless it cannot or is to be discarded.

@@ -7,7 +7,7 @@ use crate::api::state_type::Fields;
 use crate::diagnostics::names::Names;
 use crate::diagnostics::stats::bytes;
 use crate::dispatch::Dispatch;
-use crate::error::{Error, UnusableState};
+use crate::error::{self, Error, UnusableState};
 use crate::event_set::EventSet;
 use crate::node_core::Cause;
 use crate::unread::Unread;
@@ -100,7 +100,7 @@ impl Dispatch {
         let mut incoming = match self.read_incoming(state, events, unread).await {
             Ok(incoming) => incoming,
             Err(error) => {
-                let why = format!("cannot read the snapshot of node {from}: {}", error.line());
+                let why = format!("cannot read the snapshot of node {from}: {}", error::line(error.as_ref()));
                 self.core.log_problem(Level::Warn, "devts::node", &why, &why);
                 return self.exclude_donor(donor, why).await;
             }
@@ -166,7 +166,7 @@ impl Dispatch {
             return self.fail_join(error);
         }
         self.core.log_line(Level::Error, "devts::node", format_args!("is stopping after an error: {error}"));
-        self.core.stop(Cause::Failed(error.line()));
+        self.core.stop(Cause::Failed(error::line(error.as_ref())));
     }
 
     /// Logs that the `restore` or `merge` hook has rejected a snapshot.

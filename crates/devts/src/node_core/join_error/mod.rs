@@ -219,7 +219,7 @@ impl StdError for JoinError {
             JoinError::Address { source: Some(source), .. } | JoinError::Bind { source, .. } => Some(source),
             JoinError::Random(error) => Some(error),
             JoinError::Data { source, .. } => source.source(),
-            JoinError::Restore(error) | JoinError::Hook(error) => error.chain().next(),
+            JoinError::Restore(error) | JoinError::Hook(error) => error.source(),
             _ => None,
         }
     }

@@ -3,7 +3,7 @@
 use super::{Inner, Program, RESTART_DELAY, SimCluster, State};
 use crate::api::handle::{NodeHandle, StopError};
 use crate::api::node::Node;
-use crate::error::{Error, Result};
+use crate::error::{self, Error, Result};
 use crate::node_core::join_error::JoinError;
 use crate::node_core::turn;
 use crate::process::Process;
@@ -141,7 +141,7 @@ impl<N: Node> Inner<N> {
             return restart_if(place.node, &error);
         }
         if !self.recorder.panicked() && !is_transient {
-            self.recorder.fail(Broken::Node { node: place.node, error: error.line() });
+            self.recorder.fail(Broken::Node { node: place.node, error: error::line(error.as_ref()) });
         }
         is_transient
     }

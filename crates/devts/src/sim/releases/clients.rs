@@ -2,6 +2,7 @@
 
 use super::instance::Instance;
 use super::release::{NO_READ, Replica};
+use crate::error;
 use crate::sim::shared::Shared;
 use devts_rt::Runtime;
 use devts_sim::Tracer;
@@ -37,7 +38,7 @@ impl Clients {
                     acknowledged
                         .with(|writes| writes.insert(key, Write { value, instance, at: clock.now() }));
                 }
-                Err(error) => drop(errors.with(|errors| errors.insert(instance, error.line()))),
+                Err(error) => drop(errors.with(|errors| errors.insert(instance, error::line(error.as_ref())))),
             }
         }));
     }
@@ -47,7 +48,7 @@ impl Clients {
         let instance = instance.to_string();
         let reads = self.reads.clone();
         machine.spawn(Box::pin(async move {
-            let replica = program.read().await.map_err(|error| error.line());
+            let replica = program.read().await.map_err(|error| error::line(error.as_ref()));
             reads.with(|reads| reads.insert(instance, replica));
         }));
     }

@@ -4,7 +4,7 @@ use super::hosts::Hosts;
 use super::release::{Program, Start};
 use super::script::Version;
 use crate::api::handle::StopError;
-use crate::error::{Error, Result};
+use crate::error::{self, Error, Result};
 use crate::node_core::join_error::JoinError;
 use crate::process::Process;
 use crate::sim::cluster::RESTART_DELAY;
@@ -97,7 +97,7 @@ impl Instance {
         let (error, is_expected) = match running.exit.with(Option::take) {
             Some(Ok(())) if is_asked => (None, true),
             Some(Ok(())) => (Some("one of its nodes has stopped".into()), false),
-            Some(Err(error)) => (Some(error.line()), running.had_full_disk || needs_restart(&error)),
+            Some(Err(error)) => (Some(error::line(error.as_ref())), running.had_full_disk || needs_restart(&error)),
             None if !running.machine.is_up() => (Some("its host crashed".into()), true),
             None if running.kill_at.is_some_and(|at| at <= running.machine.now()) => {
                 (Some(format!("it was still running {KILL_TIMEOUT:?} after SIGTERM, and was killed")), true)
