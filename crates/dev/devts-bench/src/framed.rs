@@ -51,7 +51,7 @@ impl Writer {
                 self.end += PREFIX + body.len();
                 Ok(true)
             }
-            Err(postcard::Error::SerializeBufferFull) => {
+            Err(postcard::SerializerError::PushError(_)) => {
                 if self.end == 0 {
                     self.buffer.resize(2 * self.buffer.len(), 0);
                 }

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub(crate) fn encode(message: &impl Serialize) -> String {
-    let bytes = postcard::to_allocvec(message).expect("all messages are serializable");
+    let bytes = postcard::to_vec(message).expect("all messages are serializable");
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

@@ -105,9 +105,9 @@ mod tests {
     #[test]
     fn events_encode_to_the_requested_size() {
         let encoded = |value: &dyn Fn() -> Vec<u8>| value().len();
-        assert_eq!(encoded(&|| postcard::to_allocvec(&Small::sized(16).numbered(5_000_000)).unwrap()), 16);
+        assert_eq!(encoded(&|| postcard::to_vec(&Small::sized(16).numbered(5_000_000)).unwrap()), 16);
         for size in [256, 4096, 65536] {
-            assert_eq!(encoded(&|| postcard::to_allocvec(&Large::sized(size).numbered(7)).unwrap()), size);
+            assert_eq!(encoded(&|| postcard::to_vec(&Large::sized(size).numbered(7)).unwrap()), size);
         }
         assert!(Large::sized(256).numbered(7).is(7, 256) && !Large::sized(256).is(7, 256));
     }

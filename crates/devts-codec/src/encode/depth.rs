@@ -347,7 +347,7 @@ mod tests {
             if let Err(error) = append(&mut out, [], &WithCodec(codec, &value), 1 << 20) {
                 assert_eq!(error, EncodeError::Serde(CodecError::TooDeep));
                 let unchecked = match codec {
-                    Codec::Postcard => postcard::to_allocvec(&value).unwrap(),
+                    Codec::Postcard => postcard::to_vec(&value).unwrap(),
                     Codec::Cbor => cbor4ii::serde::to_vec(Vec::new(), &value).unwrap(),
                 };
                 assert_eq!(codec.decode::<T>(&unchecked), Err(DecodeError::Serde(CodecError::TooDeep)));

@@ -5,6 +5,7 @@ mod cbor;
 mod depth;
 mod failure_path;
 mod lossless;
+mod postcard_errors;
 mod scratch;
 mod unknown_fields;
 mod verify;
@@ -15,6 +16,7 @@ use depth::{Bounded, MAX_DEPTH};
 pub use depth::{MAX_STATE_DEPTH, STATE_STACK, with_state_depth, with_state_limit};
 pub use failure_path::{note_failure_in, with_failure_path};
 use lossless::Loss;
+pub(crate) use postcard_errors::WriteError;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, DeserializeSeed};
 use std::cell::Cell;
@@ -140,7 +142,7 @@ fn from_postcard_with_depth<T: DeserializeOwned>(bytes: &[u8], depth: u32) -> Re
     let too_deep = Cell::new(false);
     let value = T::deserialize(Bounded::new(&mut deserializer, depth, &too_deep));
     let rest = value.and_then(|value| Ok((value, deserializer.finalize()?.len())));
-    rest.map_err(|error| if too_deep.get() { CodecError::too_deep() } else { CodecError::of_postcard(error) })
+    rest.map_err(|error| if too_deep.get() { CodecError::too_deep() } else { postcard_errors::of_reading(error) })
 }
 
 /// A value that can be appended to a buffer. A plain serde value is encoded in postcard, and [`WithCodec`]
@@ -324,7 +326,7 @@ impl std::error::Error for DecodeError {}
 #[non_exhaustive]
 pub enum CodecError {
     /// An error from postcard.
-    Postcard(postcard::Error),
+    Postcard(Box<str>),
     /// The value is nested more than 128 levels deep, or 1024 for a state. Each list, struct, enum and option
     /// is one level. In CBOR, a variant with fields is two.
     TooDeep,
@@ -348,28 +350,13 @@ impl CodecError {
         loss.map_or(error, CodecError::from)
     }
 
-    /// Returns the error of a nested `Cbor` value if one failed, and postcard's own error otherwise.
-    #[cold]
-    fn of_postcard(error: postcard::Error) -> CodecError {
-        let is_custom = matches!(error, postcard::Error::SerdeSerCustom | postcard::Error::SerdeDeCustom);
-        let refused = is_custom.then(verify::take_refused).flatten();
-        refused.unwrap_or(CodecError::Postcard(error))
-    }
 }
 
 impl fmt::Display for CodecError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            CodecError::Postcard(postcard::Error::WontImplement | postcard::Error::SerializeSeqLengthUnknown) => {
-                f.write_str(
-                    "postcard cannot encode a type whose form depends on the value (`flatten`, `untagged`, `tag`, \
-                     `serde_json::Value`): use CBOR (`codec = \"cbor\"`, `devts::codecs::Cbor`)",
-                )
-            }
-            CodecError::Postcard(error) => error.fmt(f),
-            CodecError::TooDeep => write!(f, "more than {MAX_DEPTH} values are nested: send a tree as a list of its nodes"),
-            CodecError::Misread(text) => f.write_str(text),
-            CodecError::Cbor(text) => f.write_str(text),
+                        CodecError::TooDeep => write!(f, "more than {MAX_DEPTH} values are nested: send a tree as a list of its nodes"),
+            CodecError::Postcard(text) | CodecError::Misread(text) | CodecError::Cbor(text) => f.write_str(text),
         }
     }
 }

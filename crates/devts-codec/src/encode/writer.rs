@@ -5,8 +5,8 @@
 //! field, which postcard cannot represent.
 
 use super::lossless::Loss;
+use super::postcard_errors::{self, WriteError as Error};
 use super::{CodecError, LimitedBuffer, verify};
-use postcard::Error;
 use serde::Serialize;
 use serde::ser::{
     SerializeMap, SerializeSeq, SerializeStruct, SerializeStructVariant, SerializeTuple,
@@ -24,7 +24,7 @@ pub(super) fn write<T: Serialize + ?Sized>(value: &T, out: LimitedBuffer<'_>) ->
     let mut message = Message { out, loss: None };
     match value.serialize(Writer { message: &mut message, depth }) {
         Ok(()) => Ok(message.out.over),
-        Err(error) => Err(CodecError::loss(message.loss, CodecError::of_postcard(error))),
+        Err(error) => Err(CodecError::loss(message.loss, postcard_errors::of_writing(error))),
     }
 }
 
@@ -39,7 +39,7 @@ impl Message<'_> {
     #[cold]
     fn refuse<T>(&mut self, loss: Loss) -> Result<T> {
         self.loss = Some(loss);
-        Err(Error::SerdeSerCustom)
+        Err(serde::ser::Error::custom("refused"))
     }
 
     /// Appends a LEB128 varint.
@@ -103,7 +103,7 @@ impl<'a, 'b> Writer<'a, 'b> {
     /// Starts a sequence or map. Its length must be known.
     #[inline]
     fn list(self, len: Option<usize>) -> Result<Parts<'a, 'b>> {
-        self.message.varint(len.ok_or(Error::SerializeSeqLengthUnknown)? as u64);
+        self.message.varint(len.ok_or(Error::SeqLengthUnknown)? as u64);
         self.parts("")
     }
 }
@@ -194,7 +194,7 @@ impl<'a, 'b> Serializer for Writer<'a, 'b> {
 
     fn collect_str<T: Display + ?Sized>(self, value: &T) -> Result {
         let mut text = String::new();
-        write!(text, "{value}").map_err(|_| Error::CollectStrError)?;
+        write!(text, "{value}").map_err(Error::PushError)?;
         self.serialize_str(&text)
     }
 
@@ -359,7 +359,7 @@ mod tests {
     fn assert_matches_postcard(value: &impl Serialize) {
         let mut out = vec![7];
         let len = append(&mut out, [], value, 1 << 20);
-        let expected = postcard::to_allocvec(value).unwrap();
+        let expected = postcard::to_vec(value).unwrap();
         assert_eq!((&out[1..], len), (&expected[..], Ok(expected.len())));
     }
 
@@ -413,12 +413,13 @@ mod tests {
                 Err(fmt::Error)
             }
         }
-        let refused = |value: Result<usize, EncodeError>, error| {
-            assert_eq!(value, Err(EncodeError::Serde(CodecError::Postcard(error))));
+        let refused = |value: Result<usize, EncodeError>, words: &str| {
+let Err(EncodeError::Serde(CodecError::Postcard(text))) = value else { panic!("{value:?}") };
+assert!(text.contains(words), "{text}");
         };
         let mut out = Vec::new();
-        refused(append(&mut out, [], &Endless, 100), postcard::Error::SerializeSeqLengthUnknown);
-        refused(append(&mut out, [], &format_args!("{Broken}"), 100), postcard::Error::CollectStrError);
+        refused(append(&mut out, [], &Endless, 100), "use CBOR");
+        refused(append(&mut out, [], &format_args!("{Broken}"), 100), "`Display`");
         assert_eq!(out, []);
     }
 }

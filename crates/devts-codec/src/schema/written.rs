@@ -2,7 +2,7 @@
 
 use super::layout::Layout;
 use crate::encode;
-use postcard::Error;
+use crate::encode::WriteError as Error;
 use serde::ser::{
     Serialize, SerializeMap, SerializeSeq, SerializeStruct, SerializeStructVariant, SerializeTuple,
     SerializeTupleStruct, SerializeTupleVariant, Serializer,

@@ -189,7 +189,7 @@ impl Backups {
         let node = self.source_of_map(&kind).await?;
         let mut entries = Vec::new();
         self.export(node, |page| entries.extend(page)).await.map_err(BackupError::request(&kind))?;
-        let encode = move || postcard::to_allocvec(&entries).expect("all lengths are known");
+        let encode = move || postcard::to_vec(&entries).expect("all lengths are known");
         self.with_file(move || writer.add_map(kind, &encode()).map(|()| writer)).await
     }
 

@@ -21,7 +21,7 @@ fn put(value: &'static str, ttl: Option<Duration>) -> Entry {
 }
 
 fn hex(value: &impl Serialize) -> String {
-    postcard::to_allocvec(value).unwrap().iter().map(|byte| format!("{byte:02x}")).collect()
+    postcard::to_vec(value).unwrap().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn sequences_of_derived_entries_match_a_golden_hash() {
             }
         }
         for entry in &next {
-            let bytes = postcard::to_allocvec(&(entry, entry.lifetime(), entry.ttl_start())).unwrap();
+            let bytes = postcard::to_vec(&(entry, entry.lifetime(), entry.ttl_start())).unwrap();
             hash = devts_store::internal::hash::hash_words(&[
                 hash,
                 devts_store::internal::hash::hash_bytes(&bytes),
@@ -105,7 +105,7 @@ fn snapshot_matches_golden_bytes() {
     ];
     assert_eq!(hex(&snapshot), golden.concat());
 
-    let decoded: NodeSnapshot = postcard::from_bytes(&postcard::to_allocvec(&snapshot).unwrap()).unwrap();
+    let decoded: NodeSnapshot = postcard::from_bytes(&postcard::to_vec(&snapshot).unwrap()).unwrap();
     assert_eq!(decoded.rows.sorted(), snapshot.rows.sorted());
     assert_eq!(decoded.newest_evicted, Some(Stamp::at(MINUTE)));
     assert_eq!(decoded.clocks, Some(Clocks { now: Duration::ZERO, ..clocks }));
@@ -176,7 +176,7 @@ fn newest_released_tombstone_is_a_second_copy_of_a_write() {
     map.apply(Write { key: "c".into(), entry: put("", None) }).unwrap();
     let without = NodeSnapshot::new(map.freeze(), Some(Stamp::at(MINUTE)), None);
     let decode =
-        |snapshot| postcard::from_bytes::<NodeSnapshot>(&postcard::to_allocvec(snapshot).unwrap()).unwrap();
+        |snapshot| postcard::from_bytes::<NodeSnapshot>(&postcard::to_vec(snapshot).unwrap()).unwrap();
     assert_eq!(decode(&without).newest_released, None);
 
     let released = Some(Stamp::from_raw(7));

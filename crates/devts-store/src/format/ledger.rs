@@ -14,7 +14,9 @@ pub(crate) const PREFIX: &str = "\0lease/\0runs/";
 const HEADER: &[u8] = b"run-list\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01";
 
 pub(crate) fn encode(ledger: &impl Serialize) -> Bytes {
-    postcard::to_extend(ledger, HEADER.to_vec()).expect("all lists have a known length").into()
+    let mut value = HEADER.to_vec();
+postcard::to_extend(ledger, &mut value).expect("all lists have a known length");
+value.into()
 }
 
 /// Returns the ledger and the bytes that follow it, or `None` if the value has an unknown format.

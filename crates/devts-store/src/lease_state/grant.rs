@@ -81,8 +81,8 @@ impl Grant {
 
     fn bytes(&self) -> Bytes {
         let bytes = match self.plan.next {
-            0 => postcard::to_allocvec(self),
-            _ => postcard::to_allocvec(&(self, self.plan)),
+            0 => postcard::to_vec(self),
+            _ => postcard::to_vec(&(self, self.plan)),
         };
         bytes.expect("the type has no maps or lists of unknown length").into()
     }

@@ -30,7 +30,8 @@ pub(super) fn add(map: &mut Map, gap: Range<u64>) {
         let oldest = gaps.remove(0);
         gaps[0].start = oldest.start;
     }
-    let value = postcard::to_extend(&gaps, HEADER.to_vec()).expect("the list has a known length");
+    let mut value = HEADER.to_vec();
+postcard::to_extend(&gaps, &mut value).expect("the list has a known length");
     map.apply(
         &Write { key: KEY.into(), value: Some(value.into()), precondition: Precondition::Always },
         version,

@@ -36,7 +36,7 @@ impl Records {
     /// Encodes everything as one commit. Fails if a file of the state cannot be read.
     pub(crate) fn into_commit(self) -> io::Result<Vec<u8>> {
         let Some(state) = self.state else { return Ok(self.encoded) };
-        let mut commit = postcard::to_allocvec(&Record::State(state))
+        let mut commit = postcard::to_vec(&Record::State(state))
             .map_err(|_| io::Error::other("cannot read the file of the encoded state"))?;
         commit.extend_from_slice(&self.encoded);
         Ok(commit)

@@ -2,6 +2,7 @@
 
 use super::blob::Blob;
 use bytes::{Buf, Bytes};
+use postcard::{DecodeError, DeserializerError};
 use serde::de::DeserializeOwned;
 use std::io::{self, ErrorKind};
 
@@ -25,7 +26,7 @@ impl Parser<'_> {
             let window_len = self.window.len() as u64;
             match postcard::take_from_bytes(&self.window) {
                 Ok((value, after)) => return self.skip(window_len - after.len() as u64).map(|_| value),
-                Err(postcard::Error::DeserializeUnexpectedEnd) if window_len < self.rest.len() => {
+                Err(DeserializerError::Decode(DecodeError::Pop(_))) if window_len < self.rest.len() => {
                     self.window = self.rest.clone().split_to(MIN_WINDOW.max(2 * window_len)).into_bytes()?;
                 }
                 Err(error) => return Err(io::Error::new(ErrorKind::InvalidData, error.to_string())),

@@ -151,12 +151,12 @@ impl Record {
 
 /// Appends a value that has the encoding of a [`Record`] to a commit.
 pub(crate) fn add_record(record: &impl Serialize, commit: &mut Vec<u8>) {
-    *commit = postcard::to_extend(record, std::mem::take(commit)).expect("all lengths are known");
+    postcard::to_extend(record, commit).expect("all lengths are known");
 }
 
 /// Encodes a value for the journal.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_allocvec(value).expect("the types have no maps or lists of unknown length")
+    postcard::to_vec(value).expect("the types have no maps or lists of unknown length")
 }
 
 /// Recovers the state from a checkpoint and the commits after it. Returns `None` for a new journal.

@@ -76,7 +76,7 @@ fn checksum(store_id: u64, content: &[u8]) -> [u8; 4] {
 }
 
 fn encode(store_id: u64, excerpt: &Excerpt) -> Vec<u8> {
-    let mut bytes = postcard::to_allocvec(&(MAGIC, excerpt)).expect("all lengths are known");
+    let mut bytes = postcard::to_vec(&(MAGIC, excerpt)).expect("all lengths are known");
     bytes.extend(checksum(store_id, &bytes));
     bytes
 }

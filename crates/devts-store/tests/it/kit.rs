@@ -69,8 +69,8 @@ impl Counters {
         if self.mistake == Mistake::EffectBeforeWrite {
             self.sums.lock().unwrap().clone_from(&sums);
         }
-        let copy = postcard::to_allocvec(&(Some(position), &sums))?;
-        let record = postcard::to_allocvec(&(&copy, crc32c::crc32c(&copy)))?;
+        let copy = postcard::to_vec(&(Some(position), &sums))?;
+        let record = postcard::to_vec(&(&copy, crc32c::crc32c(&copy)))?;
         self.file.write_at(self.len, &record)?;
         self.len += record.len() as u64;
         *self.sums.lock().unwrap() = sums;
@@ -122,7 +122,7 @@ impl DiskMachine for Counters {
             _ => Arc::new(Mutex::new(self.state()?)),
         };
         let entries = (0..KEYS).filter_map(move |key| Some((key, *sums.lock().unwrap().get(&key)?)));
-        Ok(Snapshot::new(entries.map(|entry| Ok(postcard::to_allocvec(&entry)?))))
+        Ok(Snapshot::new(entries.map(|entry| Ok(postcard::to_vec(&entry)?))))
     }
 
     fn install(&mut self, snapshot: Snapshot, position: &[u8]) -> Result {
@@ -138,7 +138,7 @@ impl DiskMachine for Counters {
 
     fn snapshot_to_compare(&mut self) -> Result<Option<(u32, Snapshot)>> {
         let position = self.position.as_ref().filter(|_| self.mistake == Mistake::ComparedPosition);
-        let record = postcard::to_allocvec(&(self.sums.lock().unwrap().clone(), position))?;
+        let record = postcard::to_vec(&(self.sums.lock().unwrap().clone(), position))?;
         Ok(Some((1, Snapshot::new([Ok(record)].into_iter()))))
     }
 }

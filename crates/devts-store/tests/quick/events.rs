@@ -112,7 +112,7 @@ fn hidden_new_variant_keeps_the_schema_fingerprint() {
     assert_events_locked::<later::Node>(&lock);
     std::fs::remove_file(lock).unwrap();
     let new = later::Precondition::Absent { since: 7 };
-    let bytes = postcard::to_allocvec(&new).unwrap();
+    let bytes = postcard::to_vec(&new).unwrap();
     assert_eq!(postcard::from_bytes::<later::Precondition>(&bytes), Ok(new));
     assert!(postcard::from_bytes::<today::Precondition>(&bytes).is_err());
 }

@@ -5,7 +5,9 @@ use super::directory::create_with;
 use super::format::{FRAME, Header, MAX_PAYLOAD, checksum, head};
 use super::names::{number, state_name};
 use devts_rt::{Disk, File, PacedWriter};
+use postcard::SerializerError;
 use postcard::ser_flavors::Flavor;
+use std::convert::Infallible;
 use serde::Serialize;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -42,9 +44,10 @@ impl Checkpoint {
     /// Fails like [`store`](Checkpoint::store), and also if the state cannot be serialized.
     pub fn store_encoded(self, state: &impl Serialize) -> io::Result<()> {
         self.store_with(&|payload| {
-            let mut failed = None;
-            let encoded = postcard::serialize_with_flavor(state, Encoder { payload, failed: &mut failed });
-            encoded.map_err(|error| failed.unwrap_or_else(|| io::Error::other(error.to_string())))
+postcard::serialize_with_flavor(state, payload).map_err(|error| match error {
+SerializerError::PushError(error) => error,
+_ => io::Error::other("the `Serialize` of the state has failed"),
+})
         })
     }
 
@@ -131,28 +134,20 @@ impl Payload<'_> {
     }
 }
 
-/// Adapts a [`Payload`] to postcard. I/O errors are kept in `failed`, because postcard's error type cannot
-/// carry a cause.
-struct Encoder<'a, 'b> {
-    payload: &'a mut Payload<'b>,
-    failed: &'a mut Option<io::Error>,
-}
-
-impl Flavor for Encoder<'_, '_> {
+impl Flavor for &mut Payload<'_> {
     type Output = ();
+    type PushError = io::Error;
+    type FinalizeError = Infallible;
 
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
-        self.try_extend(&[byte])
+    fn try_push(&mut self, byte: u8) -> io::Result<()> {
+        self.add(&[byte])
     }
 
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        self.payload.add(bytes).map_err(|error| {
-            *self.failed = Some(error);
-            postcard::Error::SerializeBufferFull
-        })
+    fn try_extend(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.add(bytes)
     }
 
-    fn finalize(self) -> postcard::Result<()> {
+    fn finalize(self) -> Result<(), Infallible> {
         Ok(())
     }
 }

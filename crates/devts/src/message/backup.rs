@@ -132,7 +132,7 @@ impl SavedState {
     }
 
     pub(crate) fn append_to(&self, mut state: Vec<u8>) -> Vec<u8> {
-        let description = postcard::to_allocvec(self).expect("all lengths are known");
+        let description = postcard::to_vec(self).expect("all lengths are known");
         state.extend_from_slice(&description);
         state.put_u32_le(description.len() as u32);
         state.put_u8(FORMAT);

@@ -163,14 +163,14 @@ mod tests {
 
     #[test]
     fn bytes_are_encoded_with_length_prefix() {
-        let encoded = postcard::to_allocvec(&Bytes::from_static(&[1, 200])).unwrap();
+        let encoded = postcard::to_vec(&Bytes::from_static(&[1, 200])).unwrap();
         assert_eq!(encoded, [2, 1, 200]);
         assert_eq!(postcard::from_bytes::<Bytes>(&encoded).unwrap(), Bytes::from(vec![1, 200]));
     }
 
     #[test]
     fn large_parts_of_a_buffer_are_not_copied() {
-        let source = bytes::Bytes::from(postcard::to_allocvec(&(vec![7u8; 20], vec![8u8; 9])).unwrap());
+        let source = bytes::Bytes::from(postcard::to_vec(&(vec![7u8; 20], vec![8u8; 9])).unwrap());
         let decode = || postcard::from_bytes::<(Bytes, Bytes)>(&source).unwrap();
         let (large, small) = with_shared_source(&source, decode);
         assert!(large.as_ptr() == source[1..].as_ptr() && large[..] == [7; 20]);

@@ -58,7 +58,7 @@ impl Ledger {
 pub fn write(disk: &dyn Disk, position: Option<&[u8]>, entries: &[Bytes]) -> Result {
     let file = disk.open("new")?;
     file.set_len(0)?;
-    file.write_at(0, &postcard::to_allocvec(&(position, entries))?)?;
+    file.write_at(0, &postcard::to_vec(&(position, entries))?)?;
     file.sync()?;
     disk.rename("new", FILE)?;
     Ok(disk.sync()?)
