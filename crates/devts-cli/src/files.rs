@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Seek};
 use std::path::{Path, PathBuf};
-use std::time::UNIX_EPOCH;
+use tempfile::TempPath;
 
 /// Linux follows this many symbolic links before it reports a loop.
 const MAX_LINKS: usize = 40;
@@ -13,7 +13,7 @@ const MAX_LINKS: usize = 40;
 /// A temporary file that atomically creates or replaces another one. It is removed if it is dropped first.
 pub(crate) struct AtomicFile {
     pub(crate) file: File,
-    temporary: PathBuf,
+    temporary: TempPath,
     target: PathBuf,
 }
 
@@ -34,8 +34,14 @@ impl AtomicFile {
         if existing.is_some() && !target.is_file() {
             return Ok(None);
         }
-        let temporary = temporary_name(&target);
-        let atomic = AtomicFile { file: create(&temporary)?, temporary, target };
+        // The file starts out private even if it replaces a public one: a reader that opened it before its
+        // permissions are set would keep access.
+        let target = std::path::absolute(target)?;
+        let (Some(directory), Some(name)) = (target.parent(), target.file_name()) else {
+            return Err(ErrorKind::IsADirectory.into());
+        };
+        let (file, temporary) = tempfile::Builder::new().prefix(name).tempfile_in(directory)?.into_parts();
+        let atomic = AtomicFile { file, temporary, target };
         existing.map_or(Ok(()), |existing| copy_permissions(&existing, &atomic.file))?;
         Ok(Some(atomic))
     }
@@ -44,12 +50,6 @@ impl AtomicFile {
         devts::rt::File::sync(&self.file)?;
         rename(&self.temporary, &self.target)?;
         sync_parent(&self.target)
-    }
-}
-
-impl Drop for AtomicFile {
-    fn drop(&mut self) {
-        _ = fs::remove_file(&self.temporary);
     }
 }
 
@@ -65,9 +65,7 @@ fn rename(from: &Path, to: &Path) -> io::Result<()> {
 /// Creates a private file without a name, as a buffer for a pipe. Returns `None` if there is no writable
 /// directory for temporary files, as in many containers.
 pub(crate) fn spool() -> Option<File> {
-    let path = temporary_name(&std::env::temp_dir().join("devts"));
-    let file = create(&path).ok()?;
-    fs::remove_file(path).ok().map(|()| file)
+    tempfile::tempfile().ok()
 }
 
 /// Reports that a write to a [`spool`] has failed.
@@ -105,25 +103,6 @@ fn follow_links(path: &Path) -> io::Result<PathBuf> {
         path.push(target);
     }
     Err(io::Error::other("too many levels of symbolic links"))
-}
-
-/// Returns a temporary path next to `target`. The name includes the time, because process ids are not unique
-/// across containers.
-fn temporary_name(target: &Path) -> PathBuf {
-    let nanos = UNIX_EPOCH.elapsed().unwrap_or_default().subsec_nanos();
-    let mut name = target.as_os_str().to_owned();
-    name.push(format!(".{}.{nanos}", std::process::id()));
-    name.into()
-}
-
-/// Creates the temporary file. It starts out private even if it replaces a public file: a reader that opened
-/// it before its permissions are set would keep access.
-fn create(path: &Path) -> io::Result<File> {
-    let mut options = File::options();
-    options.read(true).write(true).create_new(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    options.open(path)
 }
 
 #[cfg(unix)]

@@ -1,6 +1,7 @@
 //! `devts kv`: reads and writes the map of `Kv` or `Store` nodes.
 
 use crate::access::{Access, Guest};
+use crate::duration;
 use crate::failure::Failure;
 use crate::json_value::to_hex;
 use crate::map::{Kind, Map};
@@ -58,7 +59,7 @@ enum Verb {
         if_version: Option<u64>,
         /// Expire the key after this time: a number followed by `s`, `m`, `h` or `d`, for example 30m. `Kv`
         /// only
-        #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "if_version")]
+        #[arg(long, value_name = "TIME", value_parser = duration::parse_positive, conflicts_with = "if_version")]
         ttl: Option<Duration>,
     },
     /// Delete a key
@@ -129,23 +130,6 @@ impl fmt::Display for Entry {
 fn is_ambiguous(text: &str) -> bool {
     let is_digits = |rest: &str| rest.bytes().all(|byte| byte.is_ascii_hexdigit());
     text == "deleted" || text.strip_prefix("bytes ").is_some_and(is_digits)
-}
-
-/// Parses a duration such as `30m`.
-fn parse_duration(text: &str) -> Result<Duration, String> {
-    let (number, unit) = text.split_at_checked(text.len().saturating_sub(1)).unwrap_or_default();
-    let seconds = match unit {
-        "s" => 1,
-        "m" => 60,
-        "h" => 3600,
-        "d" => 24 * 3600,
-        _ => 0,
-    };
-    let total =
-        number.parse().ok().and_then(|number: u64| number.checked_mul(seconds)).filter(|total| *total > 0);
-    total
-        .map(Duration::from_secs)
-        .ok_or("expected a positive number followed by `s`, `m`, `h` or `d`, such as 30m".into())
 }
 
 /// Reads a value from standard input.

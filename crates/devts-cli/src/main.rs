@@ -7,6 +7,7 @@ mod bench;
 mod call;
 mod changes;
 mod completions;
+mod duration;
 mod failure;
 mod files;
 mod init;

@@ -236,7 +236,6 @@ pub fn local_ip_towards(peer: SocketAddr) -> io::Result<IpAddr> {
 }
 
 /// Opens the non-blocking socket for [`Transport::listen`] on the network of the OS.
-#[cfg(any(unix, windows))]
 #[doc(hidden)]
 pub fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)?;

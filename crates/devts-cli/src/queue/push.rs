@@ -4,6 +4,7 @@ use super::bulk::{Bulk, failure};
 use super::connect;
 use super::input::{Chunk, Format, InvalidLine, read_stdin};
 use crate::access::{Access, Guest, with_default_ports};
+use crate::duration;
 use crate::failure::Failure;
 use crate::output::{json, line, note};
 use devts::process::seeds_from_env;
@@ -43,7 +44,7 @@ pub(super) struct Push {
     #[arg(long)]
     string: bool,
     /// Run the job no earlier than after this time, such as 90s, 15m, 2h or 7d
-    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "0s")]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "0s")]
     delay: Duration,
     /// Discard the job if the queue has a waiting or running job with this key
     #[arg(long, value_name = "KEY")]
@@ -58,19 +59,8 @@ pub(super) struct Push {
     #[arg(long, value_name = "JOBS", value_parser = clap::value_parser!(u64).range(1..))]
     capacity: Option<u64>,
     /// How long a job from standard input waits for space in a full queue
-    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "5m")]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "5m")]
     wait: Duration,
-}
-
-/// Parses a number of seconds, or a number with a unit.
-fn duration(text: &str) -> Result<Duration, String> {
-    let units =
-        [("ms", 0.001), ("s", 1.0), ("m", 60.0), ("min", 60.0), ("h", 3600.0), ("d", 86_400.0), ("", 1.0)];
-    let convert = |(unit, seconds): (&str, f64)| {
-        let number: f64 = text.trim().strip_suffix(unit)?.trim().parse().ok()?;
-        Duration::try_from_secs_f64(number * seconds).ok()
-    };
-    units.into_iter().find_map(convert).ok_or_else(|| "expected a time such as 90s, 15m, 2h or 7d".into())
 }
 
 impl Push {

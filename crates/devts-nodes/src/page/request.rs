@@ -31,20 +31,8 @@ pub(super) fn header_text<'a>(request: &'a Request, name: &str) -> Option<&'a st
 }
 
 /// Returns the decoded value of a query parameter.
-pub(super) fn parameter(address: &Uri, name: &str) -> Option<Vec<u8>> {
-    let mut parts = address.query()?.split('&').filter_map(|part| part.split_once('='));
-    parts.find(|(known, _)| *known == name).map(|(_, value)| decoded(value))
+pub(super) fn parameter(address: &Uri, name: &str) -> Option<String> {
+    let mut parameters = form_urlencoded::parse(address.query()?.as_bytes());
+    parameters.find(|(known, _)| known == name).map(|(_, value)| value.into_owned())
 }
 
-/// Percent-decodes a value from a query string.
-fn decoded(text: &str) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    let mut rest = text.as_bytes();
-    while let [first, more @ ..] = rest {
-        let hex = more.get(..2).and_then(|hex| std::str::from_utf8(hex).ok());
-        let byte = hex.filter(|_| *first == b'%').and_then(|hex| u8::from_str_radix(hex, 16).ok());
-        bytes.push(byte.unwrap_or(if *first == b'+' { b' ' } else { *first }));
-        rest = if byte.is_some() { &more[2..] } else { more };
-    }
-    bytes
-}

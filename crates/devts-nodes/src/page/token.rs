@@ -45,7 +45,7 @@ impl Token {
     }
 
     fn is_in_query(&self, request: &Request) -> bool {
-        parameter(request.uri(), "token").is_some_and(|provided| self.matches(&hex(&provided)))
+        parameter(request.uri(), "token").is_some_and(|provided| self.matches(&hex(provided.as_bytes())))
     }
 
     /// Returns the `Set-Cookie` headers for a request that has this token. `SameSite=Lax` keeps the cookie

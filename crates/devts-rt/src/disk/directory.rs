@@ -211,7 +211,6 @@ mod tests {
     use super::directory;
     use std::io::ErrorKind;
 
-    /// Release 0.1.0 calls `File::try_lock`.
     #[test]
     fn lock_and_that_of_the_standard_library_exclude_each_other() {
         let path = std::env::temp_dir().join(format!("devts-rt-lock-{}", std::process::id()));

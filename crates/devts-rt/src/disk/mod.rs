@@ -4,7 +4,6 @@ mod directory;
 mod file;
 #[cfg_attr(unix, path = "unix.rs")]
 #[cfg_attr(windows, path = "windows.rs")]
-#[cfg_attr(not(any(unix, windows)), path = "other.rs")]
 mod os;
 mod paced;
 

@@ -59,11 +59,8 @@ pub(super) fn sync_directory(handle: &fs::File) -> io::Result<()> {
     })
 }
 
-/// This must remain `flock`, which `File::try_lock` uses as well. Locks of another type would not exclude a
-/// process of 0.1.0 or 0.1.1.
 pub(super) fn try_lock(file: &fs::File) -> io::Result<()> {
-    let locked = rustix::fs::flock(file, rustix::fs::FlockOperation::NonBlockingLockExclusive);
-    locked.map_err(|code| classify_unsupported(code.into()))
+    file.try_lock().map_err(|error| classify_unsupported(error.into()))
 }
 
 /// Gives the kind `Unsupported` to each code with that meaning. `ENOTSUP` and `EOPNOTSUPP` are one code on

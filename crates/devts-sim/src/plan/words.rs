@@ -243,28 +243,10 @@ fn amount_of(text: &str, unit: u64) -> Option<u64> {
 /// that word's length.
 pub(crate) fn nearest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
     let word = word.to_lowercase();
-    let wrong = |candidate: &str| distance(&word, &candidate.to_lowercase());
+    let wrong = |candidate: &str| strsim::osa_distance(&word, &candidate.to_lowercase());
     let near = known.iter().copied().min_by_key(|candidate| wrong(candidate))?;
     let allowed = near.chars().count().div_ceil(3).min(2);
     (wrong(near) <= allowed).then_some(near)
-}
-
-/// Returns the restricted Damerau-Levenshtein distance: the number of insertions, deletions, substitutions
-/// and adjacent transpositions.
-fn distance(a: &str, b: &str) -> usize {
-    let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
-    let mut rows: Vec<Vec<usize>> = vec![(0..=b.len()).collect()];
-    for i in 1..=a.len() {
-        let mut row = vec![i];
-        for j in 1..=b.len() {
-            let changed = rows[i - 1][j - 1] + usize::from(a[i - 1] != b[j - 1]);
-            let swapped = i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1];
-            let swap = if swapped { rows[i - 2][j - 2] + 1 } else { usize::MAX };
-            row.push(changed.min(rows[i - 1][j] + 1).min(row[j - 1] + 1).min(swap));
-        }
-        rows.push(row);
-    }
-    rows[a.len()][b.len()]
 }
 
 #[cfg(test)]

@@ -50,24 +50,8 @@ fn intended_setting(name: &str) -> Option<&'static str> {
     let name = name.to_ascii_uppercase();
     // Without the prefix, two edits would match the variables of other programs, such as `DEV_DATA`.
     let most_edits = if name.starts_with(PREFIX) { 2 } else { 1 };
-    let letters = |text: &str| text.chars().collect::<Vec<_>>();
-    let name = letters(&name);
-    (0..=most_edits).find_map(|edits| settings().find(|setting| is_within(edits, &name, &letters(setting))))
-}
-
-/// Returns whether at most `edits` deletions, insertions, substitutions or swaps turn `from` into `to`.
-fn is_within(edits: usize, from: &[char], to: &[char]) -> bool {
-    match (from, to) {
-        ([], rest) | (rest, []) => rest.len() <= edits,
-        ([a, from @ ..], [b, to @ ..]) if a == b => is_within(edits, from, to),
-        _ if edits == 0 => false,
-        ([a, b, from @ ..], [c, d, to @ ..]) if (a, b) == (d, c) && is_within(edits - 1, from, to) => true,
-        ([_, from_rest @ ..], [_, to_rest @ ..]) => {
-            is_within(edits - 1, from_rest, to)
-                || is_within(edits - 1, from, to_rest)
-                || is_within(edits - 1, from_rest, to_rest)
-        }
-    }
+    let (edits, nearest) = settings().map(|setting| (strsim::osa_distance(&name, setting), setting)).min_by_key(|near| near.0)?;
+    (edits <= most_edits).then_some(nearest)
 }
 
 #[cfg(test)]

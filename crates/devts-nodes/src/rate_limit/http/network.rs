@@ -1,60 +1,46 @@
 //! Ranges of IP addresses in CIDR notation.
 
-use std::net::IpAddr;
+use ipnet::{IpNet, Ipv6Net};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The loopback, private, shared and link-local ranges, none of which is routed on the internet.
 pub(super) const PRIVATE: [Network; 8] = [
-    Network::v4([127, 0, 0, 0], 8),
-    Network::v4([10, 0, 0, 0], 8),
-    Network::v4([172, 16, 0, 0], 12),
-    Network::v4([192, 168, 0, 0], 16),
-    Network::v4([100, 64, 0, 0], 10),
-    Network::v4([169, 254, 0, 0], 16),
-    Network { bits: 1, prefix: 128 },
-    Network { bits: 0xfc << 120, prefix: 7 },
+    Network::v4(Ipv4Addr::new(127, 0, 0, 0), 8),
+    Network::v4(Ipv4Addr::new(10, 0, 0, 0), 8),
+    Network::v4(Ipv4Addr::new(172, 16, 0, 0), 12),
+    Network::v4(Ipv4Addr::new(192, 168, 0, 0), 16),
+    Network::v4(Ipv4Addr::new(100, 64, 0, 0), 10),
+    Network::v4(Ipv4Addr::new(169, 254, 0, 0), 16),
+    Network(Ipv6Net::new_assert(Ipv6Addr::LOCALHOST, 128)),
+    Network(Ipv6Net::new_assert(Ipv6Addr::new(0xfc00, 0, 0, 0, 0, 0, 0, 0), 7)),
 ];
-
-/// The length of the prefix under which IPv6 maps the IPv4 addresses.
-const MAPPED_PREFIX: u32 = 96;
 
 /// IPv4 ranges are stored in their IPv4-mapped form, so both spellings of an address match.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Network {
-    bits: u128,
-    prefix: u32,
-}
+pub(super) struct Network(Ipv6Net);
 
 impl Network {
-    const fn v4(octets: [u8; 4], prefix: u32) -> Network {
-        Network { bits: 0xffff << 32 | u32::from_be_bytes(octets) as u128, prefix: MAPPED_PREFIX + prefix }
+    const fn v4(address: Ipv4Addr, prefix: u8) -> Network {
+        Network(Ipv6Net::new_assert(address.to_ipv6_mapped(), 96 + prefix))
     }
 
     /// Parses an address, or an address with a prefix length.
     pub(super) fn parse(text: &str) -> Option<Network> {
-        let (address, prefix) =
-            text.split_once('/').map_or((text, None), |(address, len)| (address, Some(len)));
-        let address: IpAddr = address.parse().ok()?;
-        let offset = if address.is_ipv4() { MAPPED_PREFIX } else { 0 };
-        let prefix = match prefix {
-            Some(prefix) => offset + u32::from(prefix.parse::<u8>().ok()?),
-            None => 128,
-        };
-        (prefix <= 128).then_some(Network { bits: bits(address), prefix })
+        Some(match text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)).ok()? {
+            IpNet::V4(range) => Network::v4(range.addr(), range.prefix_len()),
+            IpNet::V6(range) => Network(range),
+        })
     }
 
     pub(super) fn contains(&self, address: IpAddr) -> bool {
-        (self.bits ^ bits(address)).leading_zeros() >= self.prefix
+        self.0.contains(&match address {
+            IpAddr::V4(address) => address.to_ipv6_mapped(),
+            IpAddr::V6(address) => address,
+        })
     }
 
     /// Returns whether the range contains at least all IPv4 addresses.
     pub(super) fn is_everything(&self) -> bool {
-        self.prefix <= MAPPED_PREFIX && self.contains([0, 0, 0, 0].into())
-    }
-}
-
-fn bits(address: IpAddr) -> u128 {
-    match address {
-        IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
-        IpAddr::V6(address) => address.to_bits(),
+        self.0.contains(&Network::v4(Ipv4Addr::UNSPECIFIED, 0).0)
     }
 }
