@@ -5,7 +5,7 @@ pub(crate) mod invalid;
 use crate::raft::message::Refusal;
 use crate::storage::map::Versioned;
 use devts::NodeId;
-use devts::errors::TurnError;
+use devts::errors::{RequestError, TurnError};
 use std::fmt;
 
 /// An error from a store operation.
@@ -81,9 +81,20 @@ pub enum StoreError {
         /// The panic's message.
         message: String,
     },
+    /// The request of a [`RemoteStore`](crate::RemoteStore) has failed, or its node has sent an error that this
+    /// release does not know. See [`may_have_happened`](crate::RemoteStore::may_have_happened).
+    Request(Box<RequestError>),
 }
 
 impl StoreError {
+    /// Returns whether the call was not applied, and never will be. A new variant counts as indeterminate
+    /// until it is listed here.
+    pub(crate) fn is_refusal(&self) -> bool {
+        use StoreError::{Busy, Changed, Full, InTurn, Invalid, NoMajority, NotYet, StorageFull, Unresponsive};
+        matches!(self, NoMajority | StorageFull | Full | Busy | InTurn)
+            || matches!(self, Changed { .. } | Invalid { .. } | NotYet { .. } | Unresponsive { .. })
+    }
+
     /// Returns the error for a call that was still being refused at its deadline.
     pub(crate) fn of(refused: Refusal) -> StoreError {
         match refused {
@@ -94,11 +105,6 @@ impl StoreError {
         }
     }
 }
-
-/// The phrase that marks an error as "definitely not applied". [`RemoteStore`](super::RemoteStore) looks for
-/// it in a `StoreError` that a program has formatted itself, so it is the one part of these messages that
-/// must never change.
-pub(crate) const NOT_APPLIED_PHRASE: &str = "nothing has happened";
 
 impl fmt::Display for StoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -131,21 +137,22 @@ impl fmt::Display for StoreError {
                  with fewer concurrent calls or on another instance. The node's log and its readiness name a \
                  slow disk or state machine"
             }
-            StoreError::Invalid { text } => return write!(f, "{text}; {NOT_APPLIED_PHRASE}"),
+            StoreError::Invalid { text } => return write!(f, "{text}; nothing has happened"),
             StoreError::NotYet { node } => {
                 return write!(
                     f,
-                    "node {node} does not know this command, so {NOT_APPLIED_PHRASE}: upgrade it first"
+                    "node {node} does not know this command, so nothing has happened: upgrade it first"
                 );
             }
             StoreError::Unresponsive { node } => {
                 return write!(
                     f,
-                    "node {node} did not respond, so {NOT_APPLIED_PHRASE}: retry, and check whether it is \
+                    "node {node} did not respond, so nothing has happened: retry, and check whether it is \
                      down, paused or overloaded"
                 );
             }
             StoreError::Panicked { message } => return write!(f, "the read closure panicked: {message}"),
+            StoreError::Request(error) => return error.fmt(f),
             StoreError::Stopped => "the store's node has stopped",
             StoreError::InTurn => {
                 "cannot await the store in a turn of its own node, which would deadlock: use a task, for \
@@ -155,7 +162,12 @@ impl fmt::Display for StoreError {
     }
 }
 
-impl std::error::Error for StoreError {}
+impl std::error::Error for StoreError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        let StoreError::Request(error) = self else { return None };
+        error.source()
+    }
+}
 
 impl From<TurnError> for StoreError {
     fn from(error: TurnError) -> StoreError {

@@ -8,7 +8,7 @@ pub use crate::disk_machine::engine::Trial;
 pub use crate::machine::lossless::decode_without_loss;
 pub use crate::remote::download::Download;
 pub use crate::remote::lead::LeadRequest;
-pub use crate::remote::machine::{MachineCallError, call_machine};
+pub use crate::remote::machine::call_machine;
 pub use crate::remote::replicas::avoid_sick_replica;
 pub use crate::remote::route::Effect;
 pub use crate::server::life_cycle::founding::ChooseImport;

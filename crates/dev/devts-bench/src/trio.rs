@@ -107,7 +107,7 @@ fn run(_: &Flags) -> Result {
 }
 
 async fn join(place: Place, runtime: &Arc<dyn Runtime>) -> Result<StoreHandle<Table>> {
-    let node = place.join(Store::open(&place.directory)?.machine::<Table>(), runtime);
+    let node = place.join(Store::on(devts::rt::directory(&place.directory)?).machine::<Table>(), runtime);
     Ok(node.timeout(Duration::from_secs(100)).await?.into())
 }
 

@@ -13,7 +13,7 @@ fn main() -> Result {
         let store = RemoteStore::connect(&process, "raft-store").await?;
         store.write("tea", None, None).await?;
         println!("{:?} {:?} {}", store.get("tea").await?, store.scan("t").await?, store.id().await?);
-        println!("{:?} {}", store.watch("t").await?.next().await?, store.backup().await?.len());
+        println!("{:?}", store.watch("t").await?.next().await?);
         println!("{:?}", RemoteQueues::connect(&process).await?.stats().await?);
 
         let node = process.join(devts_nodes::Kv::default()).await?;

@@ -32,7 +32,7 @@ impl Deployment {
             ("DEVTS_DATA", data.display().to_string()),
         ];
         let process = Process::from_vars(variables).unwrap();
-        Member::bound(process.join(Store::open(data.join("store")).unwrap()))
+        Member::bound(process.join(Store::on(devts::rt::directory(&data.join("store")).unwrap())))
     }
 
     /// Runs a command, and returns its exit code and all of its output.

@@ -182,7 +182,7 @@ fn store_commands_find_the_store_behind_a_shared_port() {
     let first = Member::of(process.join(Quiet));
     let port = &first.port();
     let bank =
-        StoreHandle::from(first.add(process.join(Store::open(path("bank")).unwrap().machine::<Bank>())));
+        StoreHandle::from(first.add(process.join(Store::on(devts::rt::directory(&path("bank")).unwrap()).machine::<Bank>())));
     let (acquired, has_acquired) = std::sync::mpsc::channel();
     bank.lease("interest").spawn(async move |_lease| {
         acquired.send(())?;
@@ -190,7 +190,7 @@ fn store_commands_find_the_store_behind_a_shared_port() {
     });
     has_acquired.recv().unwrap();
     // Without regard to the address, the commands would select this store, which has no state machine.
-    let _elsewhere = Member::of(devts::join(first.address(), Store::open(path("plain")).unwrap()).expect(1));
+    let _elsewhere = Member::of(devts::join(first.address(), Store::on(devts::rt::directory(&path("plain")).unwrap())).expect(1));
     first.wait_for(3);
 
     text(&["kv", "put", port, "limit", "10"]);
@@ -201,7 +201,7 @@ fn store_commands_find_the_store_behind_a_shared_port() {
     assert!(std::fs::read(file).unwrap().windows(5).any(|bytes| bytes == b"limit"));
 
     // With two stores at the address, a guess could read from the wrong one.
-    first.add(process.join(Store::open(path("second")).unwrap()));
+    first.add(process.join(Store::on(devts::rt::directory(&path("second")).unwrap())));
     let (code, error) = failure(&["kv", "get", port, "limit"]);
     assert_eq!((code, error.contains("`--via KIND`")), (1, true), "{error}");
     assert_eq!(text(&["kv", "get", port, "limit", "--via", "raft-store/bank"]), "10\n");
@@ -214,7 +214,7 @@ fn many_stores_get_one_line_each_and_any_instance_reaches_them() {
     let process = Process::temporary().unwrap();
     let first = Member::of(process.join(Quiet));
     for number in 8..13 {
-        let store = Store::open(process.path(number.to_string()).unwrap()).unwrap().machine::<Bank>();
+        let store = Store::on(devts::rt::directory(&process.path(number.to_string()).unwrap()).unwrap()).machine::<Bank>();
         let bank = StoreHandle::from(first.add(process.join(store).name(number.to_string())));
         first.block_on(bank.apply(number)).unwrap();
     }
@@ -290,7 +290,7 @@ fn command_uses_the_certificate_of_a_running_instance_from_the_environment() {
 #[test]
 fn members_reports_a_store_that_survives_no_failure() {
     let processes = [(); 2].map(|()| Process::temporary().unwrap());
-    let store = |process: &Process| Store::open(process.path("store").unwrap()).unwrap();
+    let store = |process: &Process| Store::on(devts::rt::directory(&process.path("store").unwrap()).unwrap());
     let first = Member::of(processes[0].join(store(&processes[0])));
     let warnings = || String::from_utf8(devts(&["members", &first.port()]).stderr).unwrap();
     assert_eq!(warnings(), "", "a single instance is what the operator asked for");

@@ -40,7 +40,7 @@ fn commands_keep_named_maps_apart() {
 fn cluster_with_only_named_maps_needs_a_name() {
     let process = Process::temporary().unwrap();
     let carts = Member::of(process.join(Kv::default()).name("carts"));
-    carts.add(process.join(Store::open(process.path("store").unwrap()).unwrap()));
+    carts.add(process.join(Store::on(devts::rt::directory(&process.path("store").unwrap()).unwrap())));
     let (code, error) = failure(&["kv", "put", &carts.port(), "ada", "tea"]);
     assert_eq!(code, 4);
     assert!(error.contains("only named maps (`carts`); select one with `--map NAME`"), "{error}");

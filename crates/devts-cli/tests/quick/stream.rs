@@ -13,7 +13,7 @@ fn with_instance(test: impl AsyncFnOnce(&str, Services, Streams, StoreHandle) ->
         let process = Process::temporary()?;
         let services = Services::builder().bind(0).start(&process).await?;
         let streams = Streams::start(&process).await?;
-        let own = process.join(Store::open(process.path("own")?)?).await?;
+        let own = process.join(Store::on(devts::rt::directory(&process.path("own")?)?)).await?;
         test(&own.address().port().to_string(), services, streams, own.into()).await?;
         process.stop().await
     };

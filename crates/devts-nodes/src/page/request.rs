@@ -3,6 +3,7 @@
 use axum::extract::Request;
 use axum::http::uri::Authority;
 use axum::http::{Uri, header};
+use percent_encoding::percent_decode_str;
 use std::net::IpAddr;
 
 /// Returns the host that a request is addressed to. HTTP/2 carries it in the URI instead of the `Host`

@@ -35,7 +35,7 @@ use serde::de::DeserializeOwned;
 ///
 /// # Errors
 ///
-/// Calls fail with the [`RequestError`](devts::errors::RequestError) of the [`RemoteStore`], or if the
+/// Calls fail with the [`StoreError`](devts_store::StoreError) of the [`RemoteStore`], or if the
 /// response cannot be decoded. Pushes fail with a [`QueueError`](super::QueueError).
 ///
 /// # Cancel safety

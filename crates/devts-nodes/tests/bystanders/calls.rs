@@ -81,7 +81,7 @@ impl Service {
             Way::RemotePush => outcome(self.client.queues.push(NUMBERS, &self.unique_number()).await),
             Way::RemoteWatch | Way::RemoteKvWatch => self.change_watched_key(way).await,
             Way::RemoteStream => outcome(self.client.streams.read::<u64>(NUMBERS, None).await),
-            Way::RemoteBackup => remote_outcome(store.backup().await),
+            Way::RemoteBackup => remote_outcome(download(store.clone()).await),
             Way::Schedule => outcome(self.board.expect(Effect::RunCompleted).await),
             Way::Lease => outcome(self.board.expect(Effect::LeaseStep).await),
             _ => unreachable!("only an instance makes such a call"),

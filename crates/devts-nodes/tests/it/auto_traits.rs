@@ -89,7 +89,6 @@ fn futures_of_a_store(store: &StoreHandle, remote: &RemoteStore, lease: &store::
     send(remote.watch(""));
     send(remote.forget_lease(""));
     send(remote.renumber_lease(""));
-    send(remote.backup());
 }
 
 fn futures_of_backups(backups: &Backups, backup: &Backup, plan: &Recovery, file: fn() -> Box<dyn File>) {

@@ -1,5 +1,6 @@
 //! Tests of backing up and restoring all that `Services` stores, on simulated instances.
 
+use devts_fixtures::store::download;
 use devts::rt::Runtime;
 use devts::sim::{Fault, Shared, SimCluster, World};
 use devts::{Node, Result};
@@ -194,7 +195,7 @@ fn backup_of_one_store_is_restored_into_the_selected_kind() {
     with_service(1, async |_, service| {
         let services = service.fill().await?;
         let store = services.store().node();
-        let backup = Backup::from_bytes(RemoteStore::new(store, store.id()).backup().await?)?;
+        let backup = Backup::from_bytes(download(RemoteStore::new(store, store.id())).await?)?;
         services.queue::<String>("mail").push("later".into()).await?;
         let backups = services.backups();
         assert!(matches!(backups.replace(&backup).await, Err(BackupError::Refused { .. })));

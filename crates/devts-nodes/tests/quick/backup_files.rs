@@ -1,5 +1,6 @@
 //! Tests that a backup file in a data directory is either restored or reported.
 
+use devts_fixtures::store::download;
 use devts::rt::Runtime;
 use devts::sim::{Machine, World};
 use devts::{Process, Result};
@@ -31,7 +32,7 @@ fn after_a_mistake(test: impl AsyncFnOnce(&World, [Machine; 3], &[u8]) -> Result
         let hosts = ["n1", "n2", "n3"].map(|name| world.machine(name));
         let stores = start_all(&hosts, ["old"; 3]).await?;
         stores[0].put("key", "value").await?;
-        let backup = RemoteStore::new(stores[0].node(), stores[1].node().id()).backup().await?;
+        let backup = download(RemoteStore::new(stores[0].node(), stores[1].node().id())).await?;
         stores[0].delete("key").await?;
         stop_all(&stores).await?;
         logs::capture();
@@ -108,7 +109,7 @@ async fn services_refuse_an_empty_store_if_the_backup_is_in_another_directory() 
     let process = Process::temporary()?;
     let store = Services::start(&process).await?.store().clone();
     store.put("key", "value").await?;
-    let backup = RemoteStore::new(store.node(), store.node().id()).backup().await?;
+    let backup = download(RemoteStore::new(store.node(), store.node().id())).await?;
     for name in ["backup", &format!("kv{}backup", std::path::MAIN_SEPARATOR), "shop.backup"] {
         let new = Process::temporary()?;
         new.disk("kv")?;

@@ -127,33 +127,6 @@ impl Store {
         store
     }
 
-    /// Use [`Store::on`] with [`Process::disk`] instead, which also works in a simulation.
-    ///
-    /// This creates a node that stores its data in `directory`, which may be outside of the data directory of
-    /// its process. The directory is created if it does not exist.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// use devts_store::{Store, StoreHandle};
-    ///
-    /// # async fn example(process: devts::Process) -> devts::Result {
-    /// let store = StoreHandle::from(process.join(Store::open("/mnt/fast/store")?).await?);
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// Fails if the directory cannot be created. Problems with its contents are reported later, when the node
-    /// joins.
-    pub fn open(directory: impl AsRef<Path>) -> io::Result<Store> {
-        let directory = &std::path::absolute(&directory).unwrap_or_else(|_| directory.as_ref().into());
-        let named = |error: io::Error| {
-            io::Error::new(error.kind(), format!("cannot keep data in {}: {error}", directory.display()))
-        };
-        Ok(Store::new(directory.into(), rt::directory(directory).map_err(named)?))
-    }
-
     fn with_machine_type<M: Machine>(mut self) -> Store<M> {
         const { assert!(!M::NAME.is_empty(), "the `NAME` of a `Machine` must not be empty") };
         const { assert!(M::MAX_BYTES <= 2 << 30, "the `MAX_BYTES` of a `Machine` must not exceed 2 GiB") };

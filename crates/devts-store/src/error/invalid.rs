@@ -79,6 +79,12 @@ errors! {
     }
 }
 
+/// Returns the error whose message starts `message`.
+pub(crate) fn at_start_of(message: &str) -> Option<StoreError> {
+    let starts = |text: &str| message.strip_prefix(text).is_some_and(|rest| rest.starts_with("; "));
+    KINDS.iter().find(|(text, _)| starts(text)).map(|(text, _)| StoreError::Invalid { text })
+}
+
 impl StoreError {
     /// Returns the cause of an [`Invalid`](StoreError::Invalid) that a store has returned, or `None` for any
     /// other error.

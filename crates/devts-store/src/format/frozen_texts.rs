@@ -8,7 +8,7 @@
 //! wording of its own release.
 
 use crate::error::invalid::{STOPPING, STORE_DOWN, UNKNOWN_QUERY};
-use crate::error::{NOT_APPLIED_PHRASE, StoreError};
+use crate::error::{StoreError, invalid};
 use devts::Error;
 
 /// The write was not applied and never will be.
@@ -17,7 +17,7 @@ const NOT_APPLIED: &str = " [code: not-applied]";
 const INDETERMINATE: &str = " [code: indeterminate]";
 
 /// The errors that a client acts on, each with the phrase that starts its text.
-static PHRASES: [(StoreError, &str); 8] = [
+static PHRASES: [(StoreError, &str); 9] = [
     (StoreError::NoMajority, "the store has no quorum"),
     (StoreError::Unknown, "the response was lost"),
     (StoreError::StorageFull, "a disk of the store is full"),
@@ -39,41 +39,25 @@ pub(crate) fn encode(error: &StoreError) -> Error {
         (StoreError::NotYet { node }, _) => format!("{}{:016x}{}", NOT_YET.0, node.get(), NOT_YET.1),
         _ => error.to_string(),
     };
-    Error::msg(text + code(error))
+    Error::msg(text + if error.is_refusal() { NOT_APPLIED } else { INDETERMINATE })
 }
 
-/// Returns the error that another node has sent, if it is one that a client acts on.
+/// Returns the error that another node has sent, if this release knows it.
 pub(crate) fn decode(text: &str) -> Option<StoreError> {
     // A failed backup is reported in the wording for people, which has more text after the phrase.
     if let Some((error, _)) = PHRASES.iter().find(|(_, phrase)| text.starts_with(phrase)) {
         return Some(error.clone());
     }
+    if let Some(error) = invalid::at_start_of(text) {
+        return Some(error);
+    }
     let (node, _) = text.strip_prefix(NOT_YET.0)?.split_once(NOT_YET.1)?;
     Some(StoreError::NotYet { node: node.parse().ok()? })
 }
 
-/// Returns the text that a client's caller gets: today's wording, and the code.
-pub(crate) fn describe(error: &StoreError) -> String {
-    format!("{error}{}", code(error))
-}
-
 /// Returns whether a write may have been applied, according to the text of its error.
 pub(crate) fn may_have_been_applied(text: &str) -> bool {
-    if text.ends_with(NOT_APPLIED) {
-        return false;
-    }
-    // The error of a backup has no code, and neither has a `StoreError` that a user has formatted.
-    text.ends_with(INDETERMINATE) || !text.contains(NOT_APPLIED_PHRASE)
-}
-
-/// Lists the safe errors, so that a new variant is indeterminate until it is added here.
-fn code(error: &StoreError) -> &'static str {
-    use StoreError::{Busy, Changed, Full, InTurn, Invalid, NoMajority, NotYet, StorageFull, Unresponsive};
-    match error {
-        NoMajority | StorageFull | Full | Busy | InTurn => NOT_APPLIED,
-        Changed { .. } | Invalid { .. } | NotYet { .. } | Unresponsive { .. } => NOT_APPLIED,
-        _ => INDETERMINATE,
-    }
+    !text.ends_with(NOT_APPLIED)
 }
 
 #[cfg(test)]

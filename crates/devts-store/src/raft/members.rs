@@ -241,7 +241,7 @@ impl Members {
                 return;
             }
             let has_warned = std::mem::replace(&mut self.has_warned, true);
-            log_line(node, if has_warned { Level::Info } else { Level::Warn }, LOG_TARGET, missing);
+            log_line(node, if has_warned { Level::Info } else { Level::Warn }, missing);
         }
     }
 

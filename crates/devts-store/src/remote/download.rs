@@ -4,14 +4,14 @@
 
 use super::RemoteStore;
 use super::backup::{BackupRequest, StaleBackupRequest};
-use super::route::Effect;
+use super::errors::reworded;
+use super::route::{Effect, Route};
 use crate::support::resume::through_outage;
 use bytes::Bytes;
 use devts::errors::RequestError;
 
 #[derive(Debug)]
 pub struct Download {
-    /// This client must stay with one node, because only that node has the further pieces.
     store: RemoteStore,
     is_stale: bool,
     from: Option<(u64, u64)>,
@@ -28,29 +28,22 @@ impl Download {
         self.estimated_len
     }
 
-    /// Collects all pieces in memory.
-    pub async fn into_bytes(mut self) -> Result<Bytes, RequestError> {
-        let mut file = Vec::new();
-        loop {
-            let (piece, is_last) = self.next_piece().await?;
-            file.extend_from_slice(&piece);
-            if is_last {
-                return Ok(file.into());
-            }
-        }
-    }
-
     /// Returns the next piece, which may be empty, and whether it is the last one.
     pub async fn next_piece(&mut self) -> Result<(Bytes, bool), RequestError> {
         let from = self.from;
+        if from.is_none() {
+            // Only the node that sends the first piece has the further ones.
+            self.store.route = Route::Node(self.store.node().await?);
+        }
         let request = || {
-            self.store.request(Effect::Read, 0, move |timeout_millis| BackupRequest { timeout_millis, from })
+            self.store.exchange(Effect::Read, 0, move |timeout_millis| BackupRequest { timeout_millis, from })
         };
         let piece = match from {
-            None if self.is_stale => self.store.request(Effect::Read, 0, |_| StaleBackupRequest {}).await?,
-            None => request().await?,
-            Some(_) => through_outage(&self.store.cluster, request).await?,
+            None if self.is_stale => self.store.exchange(Effect::Read, 0, |_| StaleBackupRequest {}).await,
+            None => request().await,
+            Some(_) => through_outage(&self.store.cluster, request).await,
         };
+let piece = piece.map_err(reworded)?;
         self.from = piece.next;
         self.estimated_len = piece.estimated_len;
         Ok((piece.bytes, piece.next.is_none()))

@@ -7,7 +7,7 @@ use crate::error::invalid::{STOPPING, STORE_DOWN, UNKNOWN_QUERY};
 use devts::NodeId;
 use devts::errors::RequestError;
 
-/// Returns the error that the store's node has sent, if a client acts on it.
+/// Returns the error that the store's node has sent, if this release knows it.
 pub(super) fn sent_error(error: &RequestError) -> Option<StoreError> {
     match error {
         RequestError::Remote { text, .. } => frozen_texts::decode(text),
@@ -43,16 +43,27 @@ pub(super) fn is_outdated(error: &RequestError) -> bool {
     sent_error(error) == Some(UNKNOWN_QUERY)
 }
 
-/// Puts an error into the wording of this release. The other functions of this module cannot interpret the
-/// result, so this is the last step of a call.
-///
-/// An overload gives the same error, whether this node or the store's node has refused the call.
-pub(super) fn for_caller(error: RequestError) -> RequestError {
+pub(super) fn may_have_been_applied(error: &RequestError) -> bool {
+    match error {
+        RequestError::Remote { text, .. } => frozen_texts::may_have_been_applied(text),
+        error => error.may_have_run(),
+    }
+}
+
+/// Returns the error that the caller gets. An overload gives the same one, whether this node or the store's
+/// node has refused the call.
+pub(super) fn for_caller(error: RequestError) -> StoreError {
+    match error {
+        RequestError::Busy { .. } => StoreError::Busy,
+        error => sent_error(&error).unwrap_or_else(|| StoreError::Request(Box::new(error))),
+    }
+}
+
+/// Like [`for_caller`], for a backup, whose errors are those of requests.
+pub(super) fn reworded(error: RequestError) -> RequestError {
     match (sent_error(&error), error) {
         (Some(StoreError::Busy), RequestError::Remote { to, .. }) => RequestError::Busy { to },
-        (Some(sent), RequestError::Remote { to, .. }) => {
-            RequestError::Remote { to, text: frozen_texts::describe(&sent) }
-        }
+        (Some(sent), RequestError::Remote { to, .. }) => RequestError::Remote { to, text: sent.to_string() },
         (_, error) => error,
     }
 }

@@ -1,7 +1,7 @@
 //! Commands and queries that nodes of other kinds send to a state machine.
 
 use super::RemoteStore;
-use super::errors::{for_caller, is_outdated, sent_error};
+use super::errors::{for_caller, is_outdated};
 use super::refusals::admit_write;
 use super::route::Effect;
 use super::serving::{client_of_sender, serve};
@@ -15,7 +15,7 @@ use bytes::Bytes;
 use devts::__private::ErasedFuture;
 use devts::errors::RequestError;
 use devts::handlers::Reply;
-use devts::{Event, NodeId};
+use devts::Event;
 use serde::{Deserialize, Serialize};
 
 /// A command or a query for the state machine. The response is in the machine's own encoding.
@@ -84,7 +84,7 @@ impl RemoteStore {
     /// store.apply("counter", command.into()).await?;
     /// # Ok(()) }
     /// ```
-    pub async fn apply(&self, machine: &str, command: Bytes) -> Result<Bytes, RequestError> {
+    pub async fn apply(&self, machine: &str, command: Bytes) -> Result<Bytes, StoreError> {
         self.request_machine(machine, Effect::Write, command).await.map_err(for_caller)
     }
 
@@ -96,7 +96,7 @@ impl RemoteStore {
     /// let total = store.query("counter", "total".into()).await?;
     /// # Ok(()) }
     /// ```
-    pub async fn query(&self, machine: &str, query: Bytes) -> Result<Bytes, RequestError> {
+    pub async fn query(&self, machine: &str, query: Bytes) -> Result<Bytes, StoreError> {
         self.request_machine(machine, Effect::Read, query).await.map_err(for_caller)
     }
 
@@ -119,30 +119,20 @@ impl RemoteStore {
     }
 }
 
-/// The error of [`call_machine`].
-#[derive(Debug, PartialEq, Eq)]
-pub enum MachineCallError {
-    /// This node does not know the command or the query.
-    Outdated(NodeId),
-    /// Any other failure.
-    Other(RequestError),
-}
-
-/// Like [`RemoteStore::apply`] or [`RemoteStore::query`], but identifies a node that needs an upgrade.
+/// Like [`RemoteStore::apply`] or [`RemoteStore::query`], but a query that the node does not know fails with
+/// [`StoreError::NotYet`], which names that node.
 ///
 /// # Errors
 ///
-/// Fails whenever those methods do.
+/// See [`RemoteStore`].
 pub async fn call_machine(
     store: &RemoteStore,
     machine: &str,
     effect: Effect,
     payload: Bytes,
-) -> Result<Bytes, MachineCallError> {
-    let result = store.request_machine(machine, effect, payload).await;
-    result.map_err(|error| match (sent_error(&error), &error) {
-        (Some(StoreError::NotYet { node }), _) => MachineCallError::Outdated(node),
-        (_, RequestError::Remote { to, .. }) if is_outdated(&error) => MachineCallError::Outdated(*to),
-        _ => MachineCallError::Other(for_caller(error)),
+) -> Result<Bytes, StoreError> {
+    store.request_machine(machine, effect, payload).await.map_err(|error| match error {
+        RequestError::Remote { to, .. } if is_outdated(&error) => StoreError::NotYet { node: to },
+        error => for_caller(error),
     })
 }

@@ -14,7 +14,6 @@ pub(crate) mod replicas;
 pub(crate) mod route;
 mod serving;
 
-use crate::format::frozen_texts;
 use crate::error::StoreError;
 use crate::id::store_id;
 use crate::server::life_cycle::restore::survey::SurveyRequest;
@@ -25,7 +24,6 @@ use bytes::Bytes;
 use devts::__private::ErasedFuture;
 use devts::errors::{ChannelError, RequestError};
 use devts::{Cluster, NodeId};
-use download::Download;
 use handlers::{ForgetLeaseRequest, Page, ReadRequest, WatchRequest, WriteRequest};
 use replicas::Replicas;
 use route::{Effect, Route};
@@ -82,9 +80,9 @@ const ROUND_TRIP_MARGIN: Duration = Duration::from_secs(2);
 ///
 /// # Errors
 ///
-/// Requests fail in the same ways as [`Cluster::request`]. [`RequestError::Remote`] contains the text of a
-/// [`StoreError`], followed by an error code. A call that an overload refuses gets [`RequestError::Busy`].
-/// Use [`RemoteStore::may_have_happened`] to find out whether a failed write can be retried.
+/// A call fails with the same [`StoreError`] as on the store's node, or with [`StoreError::Request`] if the
+/// request to that node has failed. Use [`RemoteStore::may_have_happened`] to find out whether a failed
+/// write can be retried.
 ///
 /// # Cancel safety
 ///
@@ -140,12 +138,12 @@ impl RemoteStore {
     }
 
     /// Returns the id of the store, like [`StoreHandle::id`](super::StoreHandle::id).
-    pub async fn id(&self) -> Result<u64, RequestError> {
+    pub async fn id(&self) -> Result<u64, StoreError> {
         self.wait_for_id().await
     }
 
     #[inline(never)]
-    fn wait_for_id(&self) -> ErasedFuture<'_, Result<u64, RequestError>> {
+    fn wait_for_id(&self) -> ErasedFuture<'_, Result<u64, StoreError>> {
         ErasedFuture::new(async move {
             let deadline = self.cluster.now().saturating_add(self.timeout);
             loop {
@@ -155,8 +153,7 @@ impl RemoteStore {
                     return Ok(id);
                 }
                 if self.cluster.now() >= deadline {
-                    let text = frozen_texts::describe(&StoreError::NoMajority);
-                    return Err(RequestError::Remote { to: self.node().await?, text });
+                    return Err(StoreError::NoMajority);
                 }
                 if let Route::Kind(replicas) = &self.route {
                     replicas.leave_current(); // its disk may have failed, while the other nodes have the store
@@ -167,14 +164,14 @@ impl RemoteStore {
     }
 
     /// Returns the value and the version of a key. The read is linearizable.
-    pub async fn get(&self, key: &str) -> Result<Option<Versioned>, RequestError> {
+    pub async fn get(&self, key: &str) -> Result<Option<Versioned>, StoreError> {
         Ok(self.read(key, false, None).await?.entries.pop().map(|(_, value)| value))
     }
 
     /// Returns all entries whose key starts with `prefix`, sorted by key.
     ///
     /// The entries are fetched in pages, so the result is not a consistent snapshot.
-    pub async fn scan(&self, prefix: &str) -> Result<Vec<(String, Versioned)>, RequestError> {
+    pub async fn scan(&self, prefix: &str) -> Result<Vec<(String, Versioned)>, StoreError> {
         let mut entries: Vec<(String, Versioned)> = Vec::new();
         loop {
             let page = self.read(prefix, true, entries.last().map(|(key, _)| key.clone())).await?;
@@ -194,7 +191,7 @@ impl RemoteStore {
         key: impl Into<String>,
         value: Option<Bytes>,
         if_version: Option<u64>,
-    ) -> Result<Option<u64>, RequestError> {
+    ) -> Result<Option<u64>, StoreError> {
         self.send_write(key.into(), value, if_version).await
     }
 
@@ -204,7 +201,7 @@ impl RemoteStore {
         key: String,
         value: Option<Bytes>,
         if_version: Option<u64>,
-    ) -> ErasedFuture<'_, Result<Option<u64>, RequestError>> {
+    ) -> ErasedFuture<'_, Result<Option<u64>, StoreError>> {
         ErasedFuture::new(async move {
             let write = |timeout_millis| WriteRequest {
                 key: key.clone(),
@@ -220,18 +217,14 @@ impl RemoteStore {
     /// not, it is safe to retry.
     ///
     /// ```
-    /// # use devts::errors::RequestError;
-    /// # use devts::NodeId;
     /// # use devts_store::{RemoteStore, StoreError};
-    /// # let to = NodeId::new(7).expect("not zero");
-    /// let failed = |error: StoreError| RequestError::Remote { to, text: error.to_string() };
-    /// assert!(!RemoteStore::may_have_happened(&failed(StoreError::NoMajority)));
-    /// assert!(RemoteStore::may_have_happened(&failed(StoreError::Unknown)));
+    /// assert!(!RemoteStore::may_have_happened(&StoreError::NoMajority));
+    /// assert!(RemoteStore::may_have_happened(&StoreError::Unknown));
     /// ```
-    pub fn may_have_happened(error: &RequestError) -> bool {
+    pub fn may_have_happened(error: &StoreError) -> bool {
         match error {
-            RequestError::Remote { text, .. } => frozen_texts::may_have_been_applied(text),
-            error => error.may_have_run(),
+            StoreError::Request(error) => errors::may_have_been_applied(error),
+            error => !error.is_refusal(),
         }
     }
 
@@ -239,40 +232,23 @@ impl RemoteStore {
     ///
     /// If the last holder has failed, the [timeout](RemoteStore::within) must be at least 1.25 times the
     /// lease duration.
-    pub async fn forget_lease(&self, name: impl Into<String>) -> Result<bool, RequestError> {
+    pub async fn forget_lease(&self, name: impl Into<String>) -> Result<bool, StoreError> {
         self.forget(name.into(), false).await
     }
 
     /// Resets the `once` number of a lease, like [`LeaseBuilder::renumber`](super::LeaseBuilder::renumber).
     ///
     /// Returns `true` on success, even if the lease is held.
-    pub async fn renumber_lease(&self, name: impl Into<String>) -> Result<bool, RequestError> {
+    pub async fn renumber_lease(&self, name: impl Into<String>) -> Result<bool, StoreError> {
         self.forget(name.into(), true).await
     }
 
     #[inline(never)]
-    fn forget(&self, name: String, only_renumber: bool) -> ErasedFuture<'_, Result<bool, RequestError>> {
+    fn forget(&self, name: String, only_renumber: bool) -> ErasedFuture<'_, Result<bool, StoreError>> {
         ErasedFuture::new(async move {
             let forget =
                 |timeout_millis| ForgetLeaseRequest { name: name.clone(), timeout_millis, only_renumber };
             self.request(Effect::Write, name.len(), forget).await
-        })
-    }
-
-    /// Use `devts_nodes::backup::Backups` instead, which covers all nodes and stores of any size.
-    ///
-    /// This returns a backup of the map, the leases and the state machine, in memory. `Backups` can restore
-    /// these bytes too. So can a new store that finds them in a file named `backup` in the directory of one
-    /// of its nodes. The [timeout](RemoteStore::within) applies to each piece of 1 MiB.
-    pub async fn backup(&self) -> Result<Bytes, RequestError> {
-        self.download_backup().await
-    }
-
-    #[inline(never)]
-    fn download_backup(&self) -> ErasedFuture<'_, Result<Bytes, RequestError>> {
-        ErasedFuture::new(async move {
-            let pinned = RemoteStore::new(&self.cluster, self.node().await?).within(self.timeout);
-            Download::new(pinned, false).into_bytes().await
         })
     }
 
@@ -304,7 +280,7 @@ impl RemoteStore {
         key: &'a str,
         is_prefix: bool,
         after: Option<String>,
-    ) -> ErasedFuture<'a, Result<Page, RequestError>> {
+    ) -> ErasedFuture<'a, Result<Page, StoreError>> {
         ErasedFuture::new(async move {
             let read = |timeout_millis| ReadRequest {
                 key: key.into(),

@@ -1,6 +1,7 @@
 //! Sends the requests of a [`RemoteStore`] to a node of the store, and fails over to another.
 
-use super::errors::{for_caller, is_fault_of_node, is_outdated, is_overload};
+use super::errors::{for_caller, is_fault_of_node, is_outdated, is_overload, may_have_been_applied};
+use crate::error::StoreError;
 use super::replicas::Replicas;
 use super::{ROUND_TRIP_MARGIN, RemoteStore};
 use crate::support::gate::Ticket;
@@ -39,7 +40,7 @@ impl RemoteStore {
         effect: Effect,
         bytes: usize,
         event: impl Fn(u64) -> E,
-    ) -> Result<E::Reply, RequestError> {
+    ) -> Result<E::Reply, StoreError> {
         self.exchange(effect, bytes, event).await.map_err(for_caller)
     }
 
@@ -108,7 +109,7 @@ impl RemoteStore {
                     }
                 };
                 replicas.leave(node);
-                if effect == Effect::Write && RemoteStore::may_have_happened(&error) {
+                if effect == Effect::Write && may_have_been_applied(&error) {
                     return Err(error);
                 }
                 failed.insert(node);

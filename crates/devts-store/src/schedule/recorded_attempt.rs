@@ -2,6 +2,7 @@
 
 use super::clock::Clock;
 use super::watch::Watched;
+use crate::support::logging::LOG_TARGET;
 use crate::error::StoreError;
 use crate::lease::renew::HeldLease;
 use crate::lease_state::jobs::{JobGroup, ScheduledJob};

@@ -1,5 +1,6 @@
 //! Tests of a state machine that is larger than the message limit: on disk, in snapshots and in backups.
 
+use devts_fixtures::store::download;
 use bytes::Bytes;
 use devts::rt::Runtime;
 use devts::sim::{Disk, Fault, MachineId, Place, Run, Sim, seeds};
@@ -189,7 +190,7 @@ fn large_state_is_restored_from_a_backup() {
         completes_within(sim, 60, async move |run: Run<Store<Book>>| -> Result {
             let store = store_on(&run, 0);
             fill(&store).await?;
-            let backup = RemoteStore::new(store.node(), store_on(&run, 1).node().id()).backup().await?;
+            let backup = download(RemoteStore::new(store.node(), store_on(&run, 1).node().id())).await?;
             (0..3).for_each(|at| run.kill(at));
             disks.set([1; 3]);
             let machine = run.cluster().machine(2).expect("the host exists");

@@ -47,7 +47,7 @@ impl<const TEST: usize> Machine for Book<TEST> {
 }
 
 fn start<const TEST: usize>(directory: &Directory) -> Builder<Store<Book<TEST>>> {
-    devts::join((), Store::open(&directory.0).unwrap().machine()).expect(1)
+    devts::join((), Store::on(devts::rt::directory(&directory.0).unwrap()).machine()).expect(1)
 }
 
 async fn fill<const TEST: usize>(directory: &Directory) -> Result {

@@ -1,5 +1,6 @@
 //! Tests that bugs in a state machine, wrong clocks and pauses are contained and reported.
 
+use devts_fixtures::store::download;
 use devts::Result;
 use devts::errors::StopError;
 use devts::rt::Runtime;
@@ -100,7 +101,7 @@ fn nondeterminism_in_a_large_state_is_reported_and_backups_hold_the_served_state
         assert_eq!(logs::count("No node is stopped"), 3);
         ledgers[0].apply(Entry::AddAnything).await?;
         let served = ledgers[1].read(|ledger| ledger.sum).await?;
-        let backup = RemoteStore::new(ledgers[0].node(), ledgers[1].node().id()).backup().await?;
+        let backup = download(RemoteStore::new(ledgers[0].node(), ledgers[1].node().id())).await?;
         stop_all(&ledgers).await?;
 
         let file = Runtime::disk(&hosts[3], "store".as_ref())?.open("backup")?;

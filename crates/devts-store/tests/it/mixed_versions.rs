@@ -1,5 +1,6 @@
 //! Tests of state machines with mixed binaries, and of their size limits, in virtual time.
 
+use devts_fixtures::store::download;
 use devts::FeedItem;
 use devts::Result;
 use devts::rt::Runtime;
@@ -430,7 +431,7 @@ fn observe_leases_status_and_backup_work_with_a_state_machine() {
         assert_eq!(status(stock.node()).await.len(), 1);
 
         // A store that is restored from a backup has the same state.
-        let backup = RemoteStore::new(stock.node(), stock.node().id()).backup().await?;
+        let backup = download(RemoteStore::new(stock.node(), stock.node().id())).await?;
         let disk = runtime.disk(Path::new("new"))?;
         let file = disk.open("backup")?;
         file.write_at(0, &backup)?;

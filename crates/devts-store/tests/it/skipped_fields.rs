@@ -1,6 +1,7 @@
 //! Tests a state machine that depends on a field which it does not serialize, where samples alone can miss
 //! that: its state is too large to be encoded for each of them, or is compacted many times between two.
 
+use devts_fixtures::store::download;
 use bytes::Bytes;
 use devts::Result;
 use devts::rt::Runtime;
@@ -94,7 +95,7 @@ fn backup_holds_the_served_state_before_any_sample_has_shown_a_difference() {
         prepare(&tills[0]).await?;
         tills[0].apply(Entry::Sell).await?;
         assert_eq!(logs::count(WARNING), 0);
-        let backup = RemoteStore::new(tills[0].node(), tills[1].node().id()).backup().await?;
+        let backup = download(RemoteStore::new(tills[0].node(), tills[1].node().id())).await?;
         stop_all(&tills).await?;
 
         let file = Runtime::disk(&hosts[0], "new".as_ref())?.open("backup")?;

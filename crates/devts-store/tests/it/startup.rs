@@ -1,6 +1,7 @@
 //! Tests of what a `Store` may find in its directory at startup: leftover files, another node's lock, and
 //! backups.
 
+use devts_fixtures::store::download;
 use crate::directories::{Directory, start};
 use devts::rt::Runtime;
 use devts::sim::World;
@@ -126,8 +127,6 @@ fn sharing_a_directory_within_one_process_is_reported() -> Result {
 fn errors_show_a_relative_path_as_absolute() -> Result {
     // The path leads to a file, so nothing is created in the source tree.
     let absolute = std::env::current_dir()?.join("Cargo.toml").display().to_string();
-    let error = Store::open("Cargo.toml").unwrap_err().to_string();
-    assert!(error.contains(&absolute), "{error}");
     let joined = devts::block_on(async { Ok(devts::join((), Kv::default()).data("Cargo.toml").await) })?;
     let error = joined.unwrap_err().to_string();
     assert!(error.contains(&absolute), "{error}");
@@ -145,7 +144,7 @@ async fn generation(world: &World, host: &str, backup: Option<&[u8]>) -> Result<
     let node = devts::join((), Store::on(disk)).runtime(machine).expect(1).await?;
     let store = StoreHandle::from(node.clone());
     let mut versions = vec![store.put("key", "value").await?];
-    let backup = RemoteStore::new(&node, node.id()).backup().await?;
+    let backup = download(RemoteStore::new(&node, node.id())).await?;
     for _ in 0..3 {
         versions.push(store.put("key", "value").await?);
     }

@@ -83,7 +83,7 @@ async fn check_gauges(nodes: &[NodeHandle<Store>], holder: &NodeHandle<Store>) -
 fn remote_scan_returns_a_map_that_spans_several_pages() -> Result {
     let directory = std::env::temp_dir().join(format!("devts-store-pages-{}", std::process::id()));
     devts::block_on(async {
-        let node = devts::join((), Store::open(&directory)?).expect(1).await?;
+        let node = devts::join((), Store::on(devts::rt::directory(&directory)?)).expect(1).await?;
         let guest = devts::join(node.address(), Quiet).guest().await?;
         let remote = RemoteStore::new(&guest, node.id());
         let keys = ["a", "b", "c", "d"];
@@ -103,7 +103,7 @@ fn remote_scan_returns_a_map_that_spans_several_pages() -> Result {
 fn watching_all_keys_does_not_expose_leases() -> Result {
     let directory = std::env::temp_dir().join(format!("devts-store-watch-{}", std::process::id()));
     devts::block_on(async {
-        let node = devts::join((), Store::open(&directory)?).expect(1).await?;
+        let node = devts::join((), Store::on(devts::rt::directory(&directory)?)).expect(1).await?;
         let store = StoreHandle::from(node.clone());
         let (_, mut changes) = store.watch("").await?;
         store.clone().lease("job").spawn(async move |_lease| {

@@ -1,5 +1,6 @@
 //! Tests that the timers of a state machine fire exactly once and on time, in simulated clusters.
 
+use devts_fixtures::store::download;
 use devts::FeedItem;
 use devts::Result;
 use devts::rt::Runtime;
@@ -344,7 +345,7 @@ fn timers_are_part_of_checkpoints_snapshots_and_backups() {
         set(&stores[0], "compacted", 200).await?;
         force_checkpoints(&stores[0]).await?;
         set(&stores[0], "replayed", 200).await?;
-        let backup = RemoteStore::new(stores[0].node(), stores[0].node().id()).backup().await?;
+        let backup = download(RemoteStore::new(stores[0].node(), stores[0].node().id())).await?;
         stop_all(&stores).await?;
         let mut stores = start_all::<Alarms>(&hosts[..3]).await?;
         stores.push(start(&hosts[3]).await?);

@@ -4,12 +4,12 @@ use devts::NodeId;
 use devts::errors::RequestError;
 use devts::rt::Runtime;
 use devts::sim::World;
-use devts_store::{RemoteStore, Store};
+use devts_store::{InvalidKind, RemoteStore, Store, StoreError};
 use std::path::Path;
 
 fn may_have_happened(text: &str) -> bool {
     let to = NodeId::new(1).unwrap();
-    RemoteStore::may_have_happened(&RequestError::Remote { to, text: text.into() })
+    RemoteStore::may_have_happened(&StoreError::Request(Box::new(RequestError::Remote { to, text: text.into() })))
 }
 
 #[test]
@@ -19,13 +19,12 @@ fn error_code_takes_precedence_over_the_wording() {
 }
 
 #[test]
-fn errors_without_a_code_are_recognized_by_their_phrase() {
-    assert!(!may_have_happened("a key has at most 1 KiB; nothing has happened"));
-    assert!(may_have_happened("the node of the store has stopped"));
+fn error_without_a_code_is_indeterminate() {
+    assert!(may_have_happened("nothing has happened"));
 }
 
 #[test]
-fn refused_write_carries_the_code_and_the_phrase() {
+fn refused_write_has_the_error_of_a_local_one() {
     let world = World::new(1);
     let machine = world.machine("n1");
     let error = world.block_on(async {
@@ -35,6 +34,5 @@ fn refused_write_carries_the_code_and_the_phrase() {
     });
     let error = error.unwrap();
     assert!(!RemoteStore::may_have_happened(&error));
-    let RequestError::Remote { text, .. } = error else { panic!("{error}") };
-    assert!(text.contains("nothing has happened") && text.ends_with(" [code: not-applied]"), "{text}");
+    assert_eq!(error.invalid_kind(), Some(InvalidKind::TooLarge), "{error}");
 }

@@ -51,7 +51,7 @@ fn second_node_waits_for_the_directory_lock() -> Result {
 fn misuse_and_exceeded_limits_return_specific_errors() -> Result {
     let directory = Directory::new("store-mistakes");
     devts::block_on(async {
-        let without = devts::join((), Store::open(&directory.0)?).await.unwrap_err();
+        let without = devts::join((), Store::on(devts::rt::directory(&directory.0)?)).await.unwrap_err();
         assert!(error_chain(without).contains("set `expect`"));
 
         let node = start(&directory.0).await?;

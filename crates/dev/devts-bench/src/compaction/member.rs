@@ -37,7 +37,7 @@ fn run(flags: &Flags) -> Result {
 
 async fn serve<M: Map>(runtime: Arc<dyn Runtime>) -> Result {
     let place = Place::from_env()?;
-    let store = Store::open(&place.directory)?.machine::<Records<M>>();
+    let store = Store::on(devts::rt::directory(&place.directory)?).machine::<Records<M>>();
     let store = StoreHandle::from(place.join(store, &runtime).timeout(TIMEOUT).await?);
     let mut member = Member { store, writers: Writers::default() };
     while let Some(line) = spawn_blocking(|| std::io::stdin().lines().next()).await? {

@@ -109,7 +109,7 @@ struct DevtsQueue {
 
 impl DevtsQueue {
     async fn start(place: Place, runtime: Arc<dyn Runtime>, workers: usize) -> Result<DevtsQueue> {
-        let store = Store::open(&place.directory)?.machine::<Queues>();
+        let store = Store::on(devts::rt::directory(&place.directory)?).machine::<Queues>();
         let queues = QueuesHandle::from(place.join(store, &runtime).await?);
         let queue = queues.queue::<Bytes>("bench");
         queue.workers(workers, async |job| if job == JOB[..] { Ok(()) } else { Err("the job is corrupt") });

@@ -127,7 +127,7 @@ fn live_page_shows_store_leader_and_lease_holders() {
     };
     let visit = async {
         let join = async |id: u64| -> devts::Result<_> {
-            let store = Store::open(directory.path().join(id.to_string()))?;
+            let store = Store::on(devts::rt::directory(&directory.path().join(id.to_string()))?);
             Ok(devts::join(port, store).expect(1).node_id(NodeId::new(id).expect("not zero")).await?)
         };
         let first = join(1).await?;
@@ -259,7 +259,7 @@ impl Instance {
         let process = devts::Process::new(seed);
         let node = runtime.block_on(process.join(Visitor).bind(port).into_future()).unwrap();
         let kv = runtime.block_on(process.join(Kv::default()).into_future()).unwrap();
-        runtime.block_on(process.join(Store::open(store).unwrap()).expect(1).into_future()).unwrap();
+        runtime.block_on(process.join(Store::on(devts::rt::directory(&store).unwrap())).expect(1).into_future()).unwrap();
         Instance { runtime, node, kv }
     }
 }

@@ -30,8 +30,9 @@ impl Slot {
         let attempts = [job.failures, job.losses, job.rejections];
         let flags = [job.is_exclusive, job.is_replaced];
         let fields: Fields<'_> = (job.pushed, job.state, attempts, flags, &job.key, &job.error);
-        let fields = postcard::to_extend(&fields, Vec::with_capacity(64));
-        Slot::Packed([&fields.expect("numbers and strings always encode"), &job.payload[..]].concat().into())
+        let mut packed = Vec::with_capacity(64);
+postcard::to_extend(&fields, &mut packed).expect("numbers and strings always encode");
+Slot::Packed([&packed, &job.payload[..]].concat().into())
     }
 
     pub(super) fn job(&self) -> Cow<'_, Job> {

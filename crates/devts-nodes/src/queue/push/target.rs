@@ -11,9 +11,8 @@ use crate::queue::machine::inspect::Query;
 use bytes::Bytes;
 use devts::Cluster;
 use devts::codecs::Codec;
-use devts::errors::RequestError;
 use devts::toolkit::to_cbor_unchecked;
-use devts_store::internal::{Effect, MachineCallError, call_machine};
+use devts_store::internal::{Effect, call_machine};
 use devts_store::{Machine, RemoteStore, StoreError, StoreHandle};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -93,9 +92,8 @@ async fn apply_remotely(store: &RemoteStore, operation: &Operation) -> Result<By
 
 async fn call_remotely(store: &RemoteStore, effect: Effect, payload: Bytes) -> Result<Bytes, QueueError> {
     call_machine(store, Queues::NAME, effect, payload).await.map_err(|error| match error {
-        MachineCallError::Outdated(node) => QueueError::Store(StoreError::NotYet { node }),
-        MachineCallError::Other(RequestError::Busy { .. }) => QueueError::Store(StoreError::Busy),
-        MachineCallError::Other(error) => {
+StoreError::NotYet { .. } | StoreError::Busy => QueueError::Store(error),
+ error => {
             let may_be_queued = effect == Effect::Write && RemoteStore::may_have_happened(&error);
             QueueError::Remote { reason: error.to_string(), may_be_queued }
         }

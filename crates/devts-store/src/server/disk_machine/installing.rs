@@ -78,7 +78,7 @@ impl Installation {
             format_file_size(len),
             self.directory.path.join(name).display()
         );
-        log_line(&self.node, if looks_like_database { Level::Warn } else { Level::Info }, LOG_TARGET, text);
+        log_line(&self.node, if looks_like_database { Level::Warn } else { Level::Info }, text);
         Ok(())
     }
 }

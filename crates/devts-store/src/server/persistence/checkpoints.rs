@@ -3,7 +3,6 @@
 //! A checkpoint is due once the journal is large. While the volume is near its reserve, an *early* one keeps
 //! the journal small.
 
-use super::journal::LOG_TARGET;
 use super::limits::Limits;
 use super::volume::Volume;
 use crate::raft::replica::Replica;

@@ -1,6 +1,5 @@
 //! Measures the volume of a member, and limits the store as [`rules::space`](crate::rules::space) decides.
 
-use super::journal::LOG_TARGET;
 use crate::disk_machine::engine::CommandName;
 use crate::error::StoreError;
 use crate::rules::space::{Budget, Supply};

@@ -1,5 +1,6 @@
 //! Backups, restores and recoveries of a disk machine.
 
+use devts_fixtures::store::download;
 use super::Instance;
 use bytes::Bytes;
 use devts::Result;
@@ -102,7 +103,7 @@ fn backup_in_a_file_replaces_later_writes() {
 fn new_store_starts_from_the_backup_in_its_directory() {
     with_hosts(2, async |world, hosts| {
         let (nodes, entries) = filled(hosts, 3, 10).await?;
-        directory(&hosts[4], "store").open("backup")?.write_at(0, &remote(&nodes[2]).backup().await?)?;
+        directory(&hosts[4], "store").open("backup")?.write_at(0, &download(remote(&nodes[2])).await?)?;
         kill_all(world, &hosts[..3])?;
         let new = try_join_all(hosts[3..].iter().map(|host| Instance::start_expecting(host, 2))).await?;
         assert_all_have(&new, &entries).await
@@ -196,7 +197,7 @@ fn survivor_that_restarts_during_a_recovery_stays_out_of_an_empty_store() {
 fn unreadable_image_is_refused_before_the_node_is_replaced() {
     with_hosts(11, async |_, hosts| {
         let (nodes, entries) = filled(hosts, 1, 10).await?;
-        let mut file = remote(&nodes[0]).backup().await?.to_vec();
+        let mut file = download(remote(&nodes[0])).await?.to_vec();
         let (section, crc) = file[24..].split_last_chunk_mut().unwrap();
         // The image's header is followed by a frame of 18 bytes, and an end marker of 8.
         section[section.len() - 27] ^= 1;
@@ -297,7 +298,7 @@ fn full_disk_or_unsuitable_file_is_refused_before_any_node_is_replaced() {
 
         let plain = devts::join((), Store::on(directory(&hosts[3], "plain"))).runtime(hosts[3].clone());
         let plain = plain.expect(1).await?;
-        let without_machine = Backup::from_bytes(RemoteStore::new(&plain, plain.id()).backup().await?)?;
+        let without_machine = Backup::from_bytes(download(RemoteStore::new(&plain, plain.id())).await?)?;
         assert!(refusal(&without_machine).await.contains("no data of the `DiskMachine`"));
         assert!(!hosts.iter().flat_map(|host| host.disk().list()).any(|name| name.contains("replaced-")));
         assert_all_have(&nodes, &entries).await

@@ -158,7 +158,7 @@ async fn restart_and_join(runtime: impl devts::rt::Runtime + Clone, name: &str) 
     let root = std::env::temp_dir().join(format!("devts-disk-machine-{name}-{}", std::process::id()));
     let open = |node: &str| -> Result<_> {
         let ledger = Ledger::open(devts::rt::directory(&root.join(node).join("engine"))?)?;
-        Ok(Store::open(root.join(node).join("store"))?.disk_machine(ledger))
+        Ok(Store::on(devts::rt::directory(&root.join(node).join("store"))?).disk_machine(ledger))
     };
     let first = devts::join((), open("first")?).expect(1).runtime(runtime.clone()).await?;
     assert_eq!(StoreHandle::from(first.clone()).apply("tea".into()).await?, 1);

@@ -252,9 +252,9 @@ fn downloads_of_one_node_do_not_abort_that_of_another() {
             [1, 2].map(|index| RemoteStore::new(nodes[index].store.node(), nodes[0].store.node().id()));
         let downloads = async {
             world.sleep(SECOND / 2).await;
-            join_all((0..8).map(|_| culprit.backup())).await
+            join_all((0..8).map(|_| download(culprit.clone()))).await
         };
-        let (backup, others) = join(bystander.backup(), downloads).await;
+        let (backup, others) = join(download(bystander.clone()), downloads).await;
         assert!(others.iter().any(|backup| backup.is_err()), "the limit was not reached");
         backup?;
         Ok(())

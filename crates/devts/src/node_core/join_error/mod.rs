@@ -219,7 +219,8 @@ impl StdError for JoinError {
             JoinError::Address { source: Some(source), .. } | JoinError::Bind { source, .. } => Some(source),
             JoinError::Random(error) => Some(error),
             JoinError::Data { source, .. } => source.source(),
-            JoinError::Restore(error) | JoinError::Hook(error) => error.source(),
+            JoinError::Restore(error) => Some(error.as_ref()),
+JoinError::Hook(error) => error.source(), // the message quotes the error itself
             _ => None,
         }
     }
