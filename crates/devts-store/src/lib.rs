@@ -83,10 +83,12 @@
 //! machine.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
+#![cfg_attr(not(feature = "cron"), allow(dead_code, reason = "only schedules write the records of their runs"))]
 
 mod api;
 mod client;
 mod format;
+#[cfg(feature = "cron")]
 mod cron;
 mod disk_machine;
 mod error;
@@ -104,6 +106,7 @@ mod machine;
 mod raft;
 mod remote;
 mod rules;
+#[cfg(feature = "cron")]
 mod schedule;
 mod server;
 mod status;
@@ -117,14 +120,17 @@ pub use api::lease::Lease;
 pub use api::lease_builder::LeaseBuilder;
 pub use api::node::Store;
 pub use api::put::Put;
+#[cfg(feature = "cron")]
 pub use api::schedule::Schedule;
 pub use api::timers::Timers;
+#[cfg(feature = "cron")]
 pub use cron::schedule::{Due, ScheduleError};
 pub use disk_machine::DiskMachine;
 pub use disk_machine::on_disk::OnDisk;
 pub use disk_machine::snapshot::Snapshot;
 pub use error::StoreError;
 pub use error::invalid::InvalidKind;
+#[cfg(feature = "cron")]
 pub use lease_state::jobs::Missed;
 pub use lease_state::runs::{CurrentRun, RunOutcome, RunRecord, Runs};
 #[doc(hidden)]

@@ -2,7 +2,9 @@
 
 use super::handle::StoreHandle;
 use super::lease::Lease;
+#[cfg(feature = "cron")]
 use super::schedule::Schedule;
+#[cfg(feature = "cron")]
 use crate::cron::schedule::ScheduleError;
 use crate::error::StoreError;
 use crate::lease::LeaseClient;
@@ -150,6 +152,7 @@ impl<M: Machine> LeaseBuilder<M> {
     ///   schedules, `0 0-21/3 * * *` and `30 1-22/3 * * *`.
     /// - `0 9 */2 * MON` is rejected because implementations disagree on whether both day fields must match.
     ///   Write `0 9 */2 * +MON` to require both, or `0 9 1-31/2 * MON` to accept either.
+#[cfg(feature = "cron")]
     pub fn schedule(self, expression: &str, zone: &str) -> Result<Schedule<M>, ScheduleError> {
         Schedule::new(self.lease, expression, zone)
     }

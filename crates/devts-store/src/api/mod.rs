@@ -16,6 +16,7 @@ pub(crate) mod lease_builder;
 mod map;
 pub(crate) mod node;
 pub(crate) mod put;
+#[cfg(feature = "cron")]
 pub(crate) mod schedule;
 mod status;
 #[cfg(test)]

@@ -7,7 +7,7 @@ use crate::machine::Machine;
 use crate::machine::check::Check;
 use crate::machine::erased::{Kind, MachineType};
 use crate::raft::lateness::TICK;
-use crate::schedule::abandoned_runs::AbandonedRuns;
+use crate::lease::abandoned_runs::AbandonedRuns;
 use crate::server::context::Cx;
 use crate::server::peers::consistency::COMPARE_INTERVAL;
 use crate::server::{Checked, Server};

@@ -21,6 +21,7 @@ static PHRASES: [(StoreError, &str); 9] = [
     (StoreError::NoMajority, "the store has no quorum"),
     (StoreError::Unknown, "the response was lost"),
     (StoreError::StorageFull, "a disk of the store is full"),
+    (StoreError::Full, "the store is full"),
     (StoreError::Busy, "the store is overloaded"),
     (StoreError::Stopped, "the store's node has stopped"),
     (STOPPING, "the store's node is stopping"),

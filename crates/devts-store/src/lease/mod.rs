@@ -12,6 +12,7 @@
 //! The holder's timer starts earlier and is shorter, so its work is dropped before the next holder's starts,
 //! as long as the clock rates differ by less than the margin.
 
+pub(crate) mod abandoned_runs;
 mod acquire;
 mod admin;
 pub(crate) mod renew;

@@ -1,7 +1,4 @@
-//! The scheduled jobs that have been spawned on this node, grouped by lease.
-//!
-//! Each spawned schedule competes for its lease in its own task, but only one task can win. The winner
-//! therefore runs the jobs of all schedules in its group.
+//! A spawned schedule, and which of its due times it runs.
 
 use super::ownership::Ownership;
 use crate::cron::schedule::{CronSchedule, Due};
@@ -11,9 +8,7 @@ use devts::Result;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
-use std::collections::BTreeMap;
-use std::fmt;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// With [`Missed::Skip`], a run is skipped if it is more than this many seconds late, for example after a
@@ -74,6 +69,10 @@ impl ScheduledJob {
         lock(&self.work)(ownership, due)
     }
 
+    pub(super) fn is_cancelled(&self) -> bool {
+ self.cancelled.clone().now_or_never().is_some()
+ }
+
     pub(crate) async fn cancelled(&self) {
         _ = self.cancelled.clone().await;
     }
@@ -99,58 +98,5 @@ impl ScheduledJob {
     /// Returns whether the policy skips a run that should have started at `start`.
     pub(crate) fn is_too_late(&self, start: u64, now: u64) -> bool {
         self.options.missed == Missed::Skip && now > start + LATE
-    }
-}
-
-/// The jobs of one lease on this node, in the order in which they were registered.
-pub(crate) struct JobGroup {
-    jobs: Mutex<Vec<Weak<ScheduledJob>>>,
-    /// See [`ScheduledJobs::attempts`].
-    pub(crate) attempts: Weak<()>,
-}
-
-impl JobGroup {
-    /// Returns the jobs that have not been cancelled.
-    pub(crate) fn jobs(&self) -> Vec<Arc<ScheduledJob>> {
-        let mut jobs = lock(&self.jobs);
-        jobs.retain(|job| job.strong_count() > 0);
-        let alive = jobs.iter().filter_map(Weak::upgrade);
-        alive.filter(|job| job.cancelled.clone().now_or_never().is_none()).collect()
-    }
-}
-
-/// The state that a store's node keeps for schedules.
-#[derive(Default)]
-pub(crate) struct ScheduledJobs {
-    groups: BTreeMap<String, Weak<JobGroup>>,
-    /// Each attempt on this node holds a strong reference until its outcome is recorded.
-    attempts: Arc<()>,
-}
-
-impl ScheduledJobs {
-    pub(crate) fn register(&mut self, name: String, job: &Arc<ScheduledJob>) -> Arc<JobGroup> {
-        self.groups.retain(|_, group| group.strong_count() > 0);
-        let known = self.groups.get(&name).and_then(Weak::upgrade);
-        let group = known.unwrap_or_else(|| {
-            Arc::new(JobGroup { jobs: Mutex::default(), attempts: Arc::downgrade(&self.attempts) })
-        });
-        lock(&group.jobs).push(Arc::downgrade(job));
-        self.groups.insert(name, Arc::downgrade(&group));
-        group
-    }
-
-    pub(crate) fn has_schedules(&self) -> bool {
-        self.groups.values().any(|group| group.strong_count() > 0)
-    }
-
-    /// Returns whether a scheduled job is running on this node.
-    pub(crate) fn is_running(&self) -> bool {
-        Arc::strong_count(&self.attempts) > 1
-    }
-}
-
-impl fmt::Debug for ScheduledJobs {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ScheduledJobs").field("leases", &self.groups.keys()).finish_non_exhaustive()
     }
 }

@@ -2,6 +2,8 @@
 //! memory. The tasks that act on this data are in `lease` and `schedule`.
 
 pub(crate) mod grant;
+pub(crate) mod job_groups;
+#[cfg(feature = "cron")]
 pub(crate) mod jobs;
 pub(crate) mod ledger;
 pub(crate) mod lineup;

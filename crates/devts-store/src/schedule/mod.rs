@@ -3,7 +3,6 @@
 //! Every due time gets exactly one outcome in the lease's ledger. An attempt is committed before the job
 //! starts, so any node can tell that it never ended.
 
-pub(crate) mod abandoned_runs;
 mod clock;
 mod conflict;
 mod ledger;

@@ -16,7 +16,7 @@ use super::reads::Reads;
 use super::snapshots::pieces::Resumptions;
 use super::status::latencies::Latencies;
 use crate::disk_machine::transfer::Transfer;
-use crate::lease_state::jobs::ScheduledJobs;
+use crate::lease_state::job_groups::ScheduledJobs;
 use crate::lease_state::ownership::Ownership;
 use crate::machine::clock::Clocks;
 use crate::machine::erased::MachineType;

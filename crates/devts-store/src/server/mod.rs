@@ -41,7 +41,7 @@ use crate::disk_machine::erased::AnyDiskMachine;
 use crate::error::StoreError;
 use crate::error::invalid::{SPLIT, STORE_DOWN};
 use crate::id::store_id;
-use crate::lease_state::jobs::ScheduledJobs;
+use crate::lease_state::job_groups::ScheduledJobs;
 use crate::lease_state::ownership::Ownership;
 use crate::machine::erased::MachineType;
 use crate::machine::running::RunningMachine;

@@ -50,7 +50,6 @@ const LAYERS: &[&str] = &[
     "schedule",
     "remote",
     "api",
-    "format::names",
     "kit",
 ];
 

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The top-level modules of `src`, lowest layer first.
-const LAYERS: [&str; 26] = [
+const LAYERS: [&str; 25] = [
     "text",
     "sync",
     "health",
