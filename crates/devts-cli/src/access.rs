@@ -11,7 +11,7 @@ use devts::remote::KnownNode;
 use devts::security::{Certificates, Keyring, Protection};
 use devts::settings::ToSeeds;
 use devts::stats::{PeerStats, Way};
-use devts::toolkit::validate_seeds;
+use devts::__private::validate_seeds;
 use devts::{Builder, Cluster, Member, Node, NodeHandle};
 use futures_util::future::{Either, select};
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,7 +7,7 @@ use devts::errors::RequestError;
 use devts::remote::KnownNode;
 use devts::settings::ToSeeds;
 use devts_nodes::store::Store;
-use devts_nodes::store::internal::LeadRequest;
+use devts_nodes::store::__private::LeadRequest;
 use serde_json::json;
 use std::time::Duration;
 

@@ -10,7 +10,7 @@ use devts::__private::founding;
 use devts::Member;
 use devts::remote::NodeState;
 use devts_nodes::store::Store;
-use devts_nodes::store::internal::{Health, StoreOverview, status_within};
+use devts_nodes::store::__private::{Health, StoreOverview, status_within};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

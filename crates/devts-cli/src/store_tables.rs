@@ -5,7 +5,7 @@ use crate::output::{BAD, BOLD, GOOD, WARNING, bytes, format_duration, one_line};
 use crate::table::{Cell, table};
 use anstyle::Style;
 use devts::remote::Names;
-use devts_nodes::store::internal::{Health, ReplicaOverview, Role, StoreOverview};
+use devts_nodes::store::__private::{Health, ReplicaOverview, Role, StoreOverview};
 use std::collections::BTreeMap;
 use std::slice;
 use std::time::Duration;

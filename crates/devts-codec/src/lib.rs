@@ -1,10 +1,10 @@
 //! The encodings and schemas of [devts](https://docs.rs/devts).
 //!
-//! This crate is a component of `devts`, which re-exports the types that applications need. It works on plain
-//! serde types, and knows nothing about nodes or the network.
+//! This crate is a component of `devts`, which re-exports the types that applications need. The rest may
+//! change in any release. It works on plain serde types, and knows nothing about nodes or the network.
 //!
-//! * [`encode`] writes and reads values in postcard or CBOR, with limits on their size and nesting depth.
-//! * [`schema`] derives a description of a type from its `Deserialize` implementation. Nodes compare these
+//! * `encode` writes and reads values in postcard or CBOR, with limits on their size and nesting depth.
+//! * `schema` derives a description of a type from its `Deserialize` implementation. Nodes compare these
 //!   descriptions to detect that a peer would decode a value incorrectly.
 //!
 //! # Examples
@@ -24,5 +24,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+#[doc(hidden)]
 pub mod encode;
+#[doc(hidden)]
 pub mod schema;

@@ -4,7 +4,7 @@ use devts::__private::founding::{self, ClusterId, Holding, IdState, KindState, S
 use devts::errors::RequestError;
 use devts::{Cluster, Error, Member, Result};
 use devts_store::Store;
-use devts_store::internal::ChooseImport;
+use devts_store::__private::ChooseImport;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;

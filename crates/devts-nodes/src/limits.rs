@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use std::fmt;
 
-pub use devts_store::internal::limits::{KEY_MAX, VALUE_MAX};
+pub use devts_store::__private::limits::{KEY_MAX, VALUE_MAX};
 
 /// The capacity of a [`Kv`](crate::Kv) map.
 ///

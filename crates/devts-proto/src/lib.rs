@@ -47,34 +47,44 @@
 //! }
 //! ```
 //!
-//! [`engine`] builds on [`wire`], [`member`], [`overlay`], [`history`] and [`session`]. Those modules never
-//! import one another, and the types that they share are in leaf modules.
+//! [`engine`] builds on [`wire`] and on the modules `member`, `overlay`, `history` and `session`, which this
+//! documentation leaves out. Those modules never import one another, and the types that they share are in
+//! leaf modules.
 //!
-//! The methods of [`Engine`], [`Output`] and the modules [`wire`], [`id`], [`config`] and [`time`] stay
-//! compatible between releases. The engine's other building blocks may change in any release.
+//! This crate is a component of `devts`, and its API may change in any release.
 
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;
 
+#[doc(hidden)]
 pub mod call;
+#[doc(hidden)]
 pub mod checksum;
+#[doc(hidden)]
 pub mod claim;
 #[doc(hidden)]
 pub mod cluster_record;
+#[doc(hidden)]
 pub mod codec;
 pub mod config;
 #[doc(hidden)]
 pub mod emitter;
 pub mod engine;
+#[doc(hidden)]
 pub mod history;
 pub mod id;
+#[doc(hidden)]
 pub mod member;
+#[doc(hidden)]
 pub mod overlay;
+#[doc(hidden)]
 pub mod rng;
+#[doc(hidden)]
 pub mod session;
 #[doc(hidden)]
 pub mod sorted;
+#[doc(hidden)]
 pub mod table;
 pub mod time;
 pub mod wire;

@@ -85,6 +85,9 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(feature = "cron"), allow(dead_code, reason = "only schedules write the records of their runs"))]
 
+#[doc(hidden)]
+#[path = "private.rs"]
+pub mod __private;
 mod api;
 mod client;
 mod format;
@@ -95,8 +98,6 @@ mod error;
 #[cfg(test)]
 use devts_fixtures::from_seeds;
 mod id;
-#[doc(hidden)]
-pub mod internal;
 #[cfg(feature = "sim")]
 #[cfg_attr(docsrs, doc(cfg(feature = "sim")))]
 pub mod kit;
@@ -133,16 +134,12 @@ pub use error::invalid::InvalidKind;
 #[cfg(feature = "cron")]
 pub use lease_state::jobs::Missed;
 pub use lease_state::runs::{CurrentRun, RunOutcome, RunRecord, Runs};
-#[doc(hidden)]
-pub use machine::Never;
 pub use machine::check::Check;
 pub use machine::events::Announced;
 pub use machine::timers::TimerError;
 pub use machine::{At, Machine};
 pub use remote::RemoteStore;
 pub use status::leader::Leader;
-#[doc(hidden)]
-pub use status::leases_of;
 pub use status::voter::Voter;
 pub use status::{Availability, LeaseInfo, Leases, ReplicaStatus, Status, leases, status};
 pub use storage::map::Versioned;

@@ -384,6 +384,26 @@ pub mod __private {
     pub use crate::toolkit::turns::{
         as_part_of_turn, as_turn, extend_stop, fsync, name_turn, yield_to_runtime,
     };
+    pub use crate::message::backup;
+    pub use crate::sync::feed::FeedQueue;
+    pub use crate::sync::ring::FeedRing;
+    pub use crate::sync::yield_once;
+    pub use crate::text::date::format_utc;
+    pub use crate::toolkit::detached::poll_detached;
+    pub use devts_codec::encode::read_cbor_seed;
+    pub use devts_codec::encode::write_cbor;
+    pub use crate::toolkit::disk::extend_join;
+    pub use crate::toolkit::journal_time::record_time;
+    pub use crate::toolkit::journal_time::replayed_time;
+    pub use crate::toolkit::journal_time::request_checkpoint;
+    pub use crate::toolkit::logging::format_file_size;
+    pub use crate::toolkit::logging::format_size;
+    pub use crate::toolkit::schema::schema_of;
+    pub use crate::toolkit::seeds::InvalidSeed;
+    pub use crate::toolkit::seeds::validate_seeds;
+    pub use crate::toolkit::turns::check_can_wait;
+    pub use crate::toolkit::turns::post_turn;
+    pub use crate::data::record_file::RecordFile;
     pub use devts_proto::wire::RequiredCredential;
     pub use serde::{Serialize, de::DeserializeOwned};
 

@@ -8,7 +8,7 @@ use crate::duration;
 use crate::failure::Failure;
 use crate::output::{json, line, note};
 use devts::process::seeds_from_env;
-use devts::toolkit::validate_seeds;
+use devts::__private::validate_seeds;
 use devts_nodes::queue::RemoteQueues;
 use serde_json::{Value, json};
 use std::io::IsTerminal;

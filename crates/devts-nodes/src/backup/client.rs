@@ -4,7 +4,7 @@ use super::error::BackupError;
 use super::progress::Callback;
 use devts::toolkit::unblock_disk;
 use devts::{Cluster, Member, NodeId};
-use devts_store::internal::{Download, Section};
+use devts_store::__private::{Download, Section};
 use devts_store::{RemoteStore, Store};
 use std::collections::BTreeSet;
 use std::io;

@@ -1,7 +1,8 @@
 //! Reports the progress of a long step to the callback of [`Backups::on_progress`].
 
 use super::client::{Backups, LOG_TARGET};
-use devts::toolkit::{format_file_size, log_line};
+use devts::__private::format_file_size;
+use devts::toolkit::log_line;
 use log::Level;
 use std::fmt;
 use std::sync::Arc;

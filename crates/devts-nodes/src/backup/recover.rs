@@ -7,7 +7,7 @@ use super::upload::Source;
 use devts::__private::ErasedFuture;
 use devts::NodeId;
 use devts::remote::Names;
-use devts_store::internal::{Condition, Survey};
+use devts_store::__private::{Condition, Survey};
 use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;

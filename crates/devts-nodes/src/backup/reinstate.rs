@@ -4,7 +4,7 @@ use super::client::{Backups, POLL};
 use super::error::BackupError;
 use super::survey::SurveyedNode;
 use devts::__private::ErasedFuture;
-use devts_store::internal::Reinstate;
+use devts_store::__private::Reinstate;
 use futures_util::future::try_join_all;
 use std::time::Duration;
 

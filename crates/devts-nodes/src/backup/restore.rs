@@ -13,7 +13,7 @@ use super::restore_map::MapRestore;
 use super::restore_state::{Installation, StateRestore};
 use super::upload::{Source, Uploaded};
 use devts::__private::ErasedFuture;
-use devts_store::internal::{Condition, Section};
+use devts_store::__private::{Condition, Section};
 use std::collections::BTreeSet;
 use std::fmt;
 

@@ -6,8 +6,8 @@ use super::error::BackupError;
 use super::restore::RestoredMap;
 use crate::kv::backup::{Growth, Import, Imported, Prune, SavedEntry};
 use devts::{Event, NodeId};
-use devts_store::internal::Section;
-use devts_store::internal::resume::through_outage;
+use devts_store::__private::Section;
+use devts_store::__private::resume::through_outage;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use super::client::Backups;
 use super::error::BackupError;
 use super::survey::{SurveyedNode, newest};
 use devts::NodeId;
-use devts_store::internal::avoid_sick_replica;
+use devts_store::__private::avoid_sick_replica;
 
 impl Backups {
     /// A backup can hold only one store of a kind. The data of a second one fails it, unless it may be stale.

@@ -4,7 +4,7 @@ use super::client::{Backups, POLL};
 use super::error::BackupError;
 use devts::errors::RequestError;
 use devts::{Member, NodeId};
-use devts_store::internal::{Survey, SurveyRequest};
+use devts_store::__private::{Survey, SurveyRequest};
 use futures_util::future::join_all;
 use std::time::Duration;
 

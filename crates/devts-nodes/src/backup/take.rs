@@ -10,8 +10,8 @@ use devts::__private::{ErasedFuture, founding};
 use devts::errors::RequestError;
 use devts::rt::File;
 use devts::{Node, NodeId};
-use devts_store::internal::resume::through_outage;
-use devts_store::internal::{Archive, ArchiveWriter, Section};
+use devts_store::__private::resume::through_outage;
+use devts_store::__private::{Archive, ArchiveWriter, Section};
 use futures_util::future::join;
 use std::collections::BTreeSet;
 

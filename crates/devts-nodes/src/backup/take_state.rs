@@ -8,7 +8,7 @@ use super::replicas::{Replicas, node_of, unexpected};
 use bytes::Bytes;
 use devts::NodeId;
 use devts::remote::KnownNode;
-use devts::toolkit::backup::{BackupRequest, BackupResponse, SavedState};
+use devts::__private::backup::{BackupRequest, BackupResponse, SavedState};
 use devts::toolkit::log_line;
 use log::Level;
 use std::cmp::Reverse;

@@ -1,6 +1,6 @@
 //! Chooses the node that tries to install a backup, and how far it may go.
 
-use devts_store::internal::{Survey, Trial};
+use devts_store::__private::{Survey, Trial};
 
 /// The surveys of a busy store differ by some entries, because they are not taken at the same instant.
 const MAX_LAG: u64 = 10_000;

@@ -4,8 +4,8 @@ use super::client::{Backups, POLL};
 use super::error::BackupError;
 use super::progress::Progress;
 use devts::NodeId;
-use devts_store::internal::Survey;
-use devts_store::internal::stall::StallWatch;
+use devts_store::__private::Survey;
+use devts_store::__private::stall::StallWatch;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Hides the session ids in keys from operators and logs.
 
-use devts_store::internal::hash::hash_bytes;
+use devts_store::__private::hash::hash_bytes;
 use std::borrow::Cow;
 
 /// The length of a session id of `tower-sessions`: 128 bits in URL-safe base64.

@@ -29,7 +29,7 @@ use crate::kv::snapshot::{Clocks, NodeSnapshot};
 use crate::kv::version::{NO_NODE, Version};
 use crate::limits::check_lengths;
 use devts_store::Stamp;
-use devts_store::internal::stamp::RawStamp;
+use devts_store::__private::stamp::RawStamp;
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::time::Duration;

@@ -6,7 +6,7 @@ use crate::kv::map::deadlines::DeadlineSource::{Assumed, Estimated, Measured};
 use crate::kv::order::{FIRST_GENERATION, Rank, Revision};
 use crate::kv::snapshot::{Clocks, NodeSnapshot};
 use crate::{CausalContext, Entry, KvMap, Stamp, Version, Write};
-use devts_store::internal::stamp::RawStamp;
+use devts_store::__private::stamp::RawStamp;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 use serde::{Deserialize, Serialize};
@@ -70,9 +70,9 @@ fn sequences_of_derived_entries_match_a_golden_hash() {
         }
         for entry in &next {
             let bytes = postcard::to_vec(&(entry, entry.lifetime(), entry.ttl_start())).unwrap();
-            hash = devts_store::internal::hash::hash_words(&[
+            hash = devts_store::__private::hash::hash_words(&[
                 hash,
-                devts_store::internal::hash::hash_bytes(&bytes),
+                devts_store::__private::hash::hash_bytes(&bytes),
             ]);
         }
         entries = next;
@@ -127,7 +127,7 @@ fn snapshot_has_the_schema_of_a_map_with_extras() {
         map: crate::Snapshot,
         refused: Vec<(Write, i64)>,
     }
-    assert_eq!(devts::toolkit::schema_of::<NodeSnapshot>(), devts::toolkit::schema_of::<EncodedSnapshot>());
+    assert_eq!(devts::__private::schema_of::<NodeSnapshot>(), devts::__private::schema_of::<EncodedSnapshot>());
 }
 
 #[test]

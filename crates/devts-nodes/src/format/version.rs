@@ -11,7 +11,7 @@
 
 use crate::kv::order::{FIRST_GENERATION, Rank, Revision};
 use crate::kv::version::{NO_NODE, Version};
-use devts_store::internal::stamp::RawStamp;
+use devts_store::__private::stamp::RawStamp;
 
 impl From<Rank> for Version {
     fn from(Rank { stamp, revision }: Rank) -> Version {

@@ -8,7 +8,7 @@ use devts::handlers::{Deferred, Gap};
 use devts::parts::{Combined, Encoded, Subscription};
 use devts::{Cluster, Context, Node};
 use devts::membership::PeerEvent;
-use devts_store::internal::sync::lock;
+use devts_store::__private::sync::lock;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 

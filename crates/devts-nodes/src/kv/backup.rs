@@ -11,7 +11,7 @@ use bytes::Bytes;
 use devts::handlers::Reply;
 use devts::{Context, Event};
 use devts_store::Stamp;
-use devts_store::internal::remote::PAGE_BYTES;
+use devts_store::__private::remote::PAGE_BYTES;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

@@ -9,7 +9,7 @@ use super::node::Kv;
 use super::operation::WriteOptions;
 use devts::errors::EmitError;
 use devts::operations::Confirmation;
-use devts::toolkit::record_time;
+use devts::__private::record_time;
 use devts::{Context, Event};
 
 impl Kv {

@@ -5,7 +5,7 @@ use super::context::CausalContext;
 use super::order::Rank;
 use super::version::Version;
 use bytes::Bytes;
-use devts_store::internal::hash::hash_bytes;
+use devts_store::__private::hash::hash_bytes;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::time::Duration;

@@ -18,7 +18,7 @@ use devts::__private::health::reply_has_applied;
 use devts::handlers::Deferred;
 use devts::toolkit::log_line;
 use devts::{Cluster, Context, Node};
-use devts_store::internal::remote::forward_changes;
+use devts_store::__private::remote::forward_changes;
 use log::Level;
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use crate::format::redact::redact_key;
 use crate::limits::WriteError;
 use bytes::Bytes;
 use devts::Cluster;
-use devts_store::internal::feed::Listeners;
+use devts_store::__private::feed::Listeners;
 use std::fmt;
 
 /// The approximate size of a queued change or notice without its keys and values.

@@ -7,7 +7,7 @@ use devts::__private::ErasedFuture;
 use devts::errors::{ChannelError, RequestError};
 use devts::toolkit::warn_throttled;
 use devts::{Cluster, Event, NodeId};
-use devts_store::internal::remote::{PAGE_BYTES, RemoteChanges, receive_changes};
+use devts_store::__private::remote::{PAGE_BYTES, RemoteChanges, receive_changes};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

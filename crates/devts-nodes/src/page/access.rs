@@ -9,7 +9,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use devts::Cluster;
 use devts::toolkit::log_line;
-use devts_store::internal::sync::lock;
+use devts_store::__private::sync::lock;
 use log::Level;
 use std::io::Write;
 use std::sync::{Arc, Mutex};

@@ -7,8 +7,9 @@ use super::capacity::{Amount, Capacity, Content, Usage};
 use super::limits::QUEUES;
 use super::shared::Shared;
 use devts::Cluster;
-use devts::toolkit::{format_file_size, report_usage};
-use devts_store::internal::sync::lock;
+use devts::__private::format_file_size;
+use devts::toolkit::report_usage;
+use devts_store::__private::sync::lock;
 use std::collections::BTreeMap;
 
 /// Records the setting for a queue that exists, for the next calls of [`all`].

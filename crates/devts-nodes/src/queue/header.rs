@@ -12,7 +12,7 @@
 //! Words that are zero are omitted from the end. The format must never change.
 
 use bytes::Bytes;
-use devts_store::internal::hash::hash_bytes;
+use devts_store::__private::hash::hash_bytes;
 use serde::{Deserialize, Serialize};
 
 /// The initial byte of a CBOR tag whose number has eight bytes. The encoding of a job never starts with it.

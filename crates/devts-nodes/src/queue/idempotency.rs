@@ -1,7 +1,7 @@
 //! `IdempotencyKey`: the identity of a job for other systems.
 
 use super::report::JobId;
-use devts_store::internal::hash::{hash_bytes, hash_words};
+use devts_store::__private::hash::{hash_bytes, hash_words};
 use std::fmt;
 
 /// A key that is the same in every attempt of a job, and differs from that of every other job in any cluster.

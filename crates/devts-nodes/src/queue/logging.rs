@@ -2,7 +2,7 @@
 
 use devts::Cluster;
 use devts::toolkit::warn_throttled;
-use devts_store::internal::escape_controls;
+use devts_store::__private::escape_controls;
 use std::fmt::Display;
 
 /// Logs a warning that names its queue. It is throttled separately for each queue and `topic`, so that one

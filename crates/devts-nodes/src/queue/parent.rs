@@ -10,7 +10,7 @@ use super::report::JobId;
 use super::shared::Shared;
 use super::sip;
 use devts::Cluster;
-use devts_store::internal::sync::lock;
+use devts_store::__private::sync::lock;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use devts::NodeId;
 use devts::errors::DecodeError;
-use devts_store::internal::decode_without_loss;
+use devts_store::__private::decode_without_loss;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -12,7 +12,7 @@ use devts::errors::{RequestError, TurnError};
 use devts::membership::GUEST;
 use devts::toolkit::warn_throttled;
 use devts::{Bytes, Cluster, Node};
-use devts_store::internal::network::scale_timeout;
+use devts_store::__private::network::scale_timeout;
 use std::fmt::Display;
 use std::time::Duration;
 

@@ -14,7 +14,7 @@ use devts::rt::Transport;
 use devts::security::{Peer, Protection};
 use devts::settings::{OnMinority, Profile};
 use devts::{Builder, Config, NodeHandle, NodeId, Process};
-use devts_store::internal::store_in_process;
+use devts_store::__private::store_in_process;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use crate::kv::handle::KvHandle;
 use devts::Cluster;
 use devts::toolkit::extension;
 use devts::traces::untraced;
-use devts_store::internal::sync::lock;
+use devts_store::__private::sync::lock;
 use std::sync::Mutex;
 
 #[derive(Default)]

@@ -5,7 +5,7 @@ use crate::kv::handle::KvHandle;
 use devts::Cluster;
 use devts::toolkit::{extension, warn_throttled};
 use devts::traces::untraced;
-use devts_store::internal::gate::{Applicant, Gate, Ticket};
+use devts_store::__private::gate::{Applicant, Gate, Ticket};
 use std::time::Duration;
 use tower_sessions_core::session_store::{Error, Result};
 

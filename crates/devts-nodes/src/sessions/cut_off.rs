@@ -13,7 +13,7 @@ use devts::Cluster;
 use devts::remote::{KnownNode, NodeState};
 use devts::toolkit::extension;
 use devts::why::Cause;
-use devts_store::internal::sync::lock;
+use devts_store::__private::sync::lock;
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::Duration;

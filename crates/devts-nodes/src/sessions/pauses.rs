@@ -5,7 +5,7 @@
 
 use devts::Cluster;
 use devts::toolkit::extension;
-use devts_store::internal::sync::lock;
+use devts_store::__private::sync::lock;
 use std::sync::Mutex;
 use std::time::Duration;
 

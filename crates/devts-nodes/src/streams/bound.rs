@@ -6,7 +6,7 @@
 
 use super::cursor::Cursor;
 use super::log::Log;
-use devts_store::internal::SKIPPED_VERSIONS;
+use devts_store::__private::SKIPPED_VERSIONS;
 use std::time::Duration;
 
 /// The lower bound of a subscriber's cursor.

@@ -13,7 +13,7 @@ use devts::__private::ErasedFuture;
 use devts::codecs::Codec;
 use devts::toolkit::{to_cbor, warn_throttled};
 use devts::{Error, Process};
-use devts_store::internal::store_in_process;
+use devts_store::__private::store_in_process;
 use devts_store::{StoreError, StoreHandle};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

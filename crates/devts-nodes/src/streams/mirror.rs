@@ -9,7 +9,7 @@ use super::log::{Changes, Log};
 use super::removals::Removals;
 use super::wake_queue::WakeQueue;
 use bytes::Bytes;
-use devts_store::internal::sync::lock;
+use devts_store::__private::sync::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard};

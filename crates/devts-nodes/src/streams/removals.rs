@@ -8,7 +8,7 @@
 //! the same hash, because they then share the greater index.
 
 use super::log::{Log, Message};
-use devts_store::internal::sync::lock;
+use devts_store::__private::sync::lock;
 use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 use std::collections::{BTreeMap, BTreeSet};

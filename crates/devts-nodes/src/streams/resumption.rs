@@ -5,7 +5,7 @@
 //! so all of them must report `Lagged`.
 
 use super::cursor::Cursor;
-use devts_store::internal::sync::lock;
+use devts_store::__private::sync::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 

@@ -7,7 +7,7 @@ use super::mirror::{Reader, Step};
 use super::resumption::Resumption;
 use devts::__private::founding;
 use devts::toolkit::warn_throttled;
-use devts_store::internal::attempt::first;
+use devts_store::__private::attempt::first;
 use futures_channel::oneshot;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream, StreamExt};

@@ -8,7 +8,7 @@ use devts_fixtures::{SECOND, logs, wait_while};
 use devts_nodes::backup::{Backup, BackupError};
 use devts_nodes::store::{Store, StoreHandle};
 use devts_nodes::{KvConfig, Limits, Services};
-use devts_store::internal::Upload;
+use devts_store::__private::Upload;
 use futures_util::future::{join, select};
 use std::ops::Range;
 use std::pin::pin;

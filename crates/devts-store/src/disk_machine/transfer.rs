@@ -1,7 +1,7 @@
 //! The progress of a state that a node receives and installs.
 
 use crate::storage::activity::Activity;
-use devts::toolkit::format_file_size;
+use devts::__private::format_file_size;
 use std::fmt;
 use std::io::{self, Read};
 use std::sync::Arc;

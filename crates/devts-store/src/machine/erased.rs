@@ -10,7 +10,7 @@ use crate::storage::blob::Blob;
 use crate::support::sync::lock;
 use bytes::Bytes;
 use devts::Cluster;
-use devts::toolkit::schema_of;
+use devts::__private::schema_of;
 use devts_codec::encode::CborNotes;
 use std::any::{Any, TypeId};
 use std::collections::BTreeSet;

@@ -105,7 +105,8 @@ mod tests {
     use crate::machine::digest::Digest;
     use crate::machine::erased::downcast_state;
     use crate::{At, Machine};
-    use devts::toolkit::{read_cbor_seed, to_cbor_unchecked};
+    use devts::__private::read_cbor_seed;
+    use devts::toolkit::to_cbor_unchecked;
     use serde::de::DeserializeOwned;
     use serde::{Deserialize, Serialize};
     use std::marker::PhantomData;

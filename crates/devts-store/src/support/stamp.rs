@@ -75,7 +75,7 @@ impl fmt::Debug for Stamp {
 /// Formats the timestamp as a date and time in UTC.
 impl fmt::Display for Stamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&devts::toolkit::format_utc(Duration::from_millis(self.millis())))
+        f.write_str(&devts::__private::format_utc(Duration::from_millis(self.millis())))
     }
 }
 

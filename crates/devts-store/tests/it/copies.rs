@@ -7,7 +7,7 @@ use devts_fixtures::store::hosts::{start, start_all, start_among, stop_all, with
 use devts_fixtures::store::machines::Counter;
 use devts_fixtures::{SECOND, logs};
 use devts_nodes::backup::Backups;
-use devts_store::internal::{StoreOverview, status_within};
+use devts_store::__private::{StoreOverview, status_within};
 use devts_store::{Store, StoreError, StoreHandle};
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;

@@ -10,7 +10,7 @@ use devts_fixtures::store::recovery::must_recover;
 use devts_fixtures::store::stores::{leader, start, store_on};
 use devts_fixtures::store::workload::{Scripted, completes_within};
 use devts_nodes::backup::Backups;
-use devts_store::internal::{Role, StoreOverview, status_within};
+use devts_store::__private::{Role, StoreOverview, status_within};
 use devts_store::{RemoteStore, Store, StoreHandle, status};
 use std::time::Duration;
 

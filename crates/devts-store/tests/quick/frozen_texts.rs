@@ -8,7 +8,7 @@ use devts::{Error, Event, Node, NodeId, Result};
 use devts_fixtures::SECOND;
 use devts_fixtures::nodes::Script;
 use devts_fixtures::store::hosts::with_hosts;
-use devts_store::internal::{Effect, MachineCallError, call_machine};
+use devts_store::__private::{Effect, MachineCallError, call_machine};
 use devts_store::{RemoteStore, Status, StoreError};
 use serde::{Deserialize, Serialize};
 

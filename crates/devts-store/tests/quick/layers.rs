@@ -56,7 +56,7 @@ const LAYERS: &[&str] = &[
 /// Files that belong to no layer: the lists of exports, and test code.
 const EXEMPT: &[&str] = &[
     "lib.rs",
-    "internal.rs",
+    "private.rs",
     "format/mod.rs",
     "support/mod.rs",
     "tests.rs",

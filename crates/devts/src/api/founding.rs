@@ -2,7 +2,7 @@
 
 use crate::api::cluster::Cluster;
 use crate::api::request::RequestError;
-use crate::data::RecordFile;
+use crate::data::record_file::RecordFile;
 use crate::diagnostics::queries::Topic;
 use crate::members::member::Member;
 use crate::message::record::{Holding, RecordRequest};

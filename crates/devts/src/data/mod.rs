@@ -33,7 +33,7 @@ pub(crate) mod log;
 mod manifest;
 mod names;
 pub(crate) mod record;
-mod record_file;
+pub(crate) mod record_file;
 mod recovered;
 mod reserve;
 pub(crate) mod roster;
@@ -44,7 +44,5 @@ pub use checkpoint::Checkpoint;
 pub use error::{Belongs, DataError};
 pub use format::{Identity, Owner};
 pub use journal::{Found, Journal};
-#[doc(hidden)]
-pub use record_file::RecordFile;
 pub(crate) use recovered::Recovered;
 pub(crate) use unused::when_unused;

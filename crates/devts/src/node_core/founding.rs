@@ -4,7 +4,7 @@
 //! permits that. The engine owns the record, and the driver copies each change to [`Founding::file`].
 
 use super::{Core, NotReadyReason};
-use crate::data::RecordFile;
+use crate::data::record_file::RecordFile;
 use crate::message::record::Holding;
 use crate::queues::command::Command;
 use crate::sync::latch::Latch;

@@ -9,7 +9,7 @@ use std::time::Duration;
 /// ```
 /// use std::time::Duration;
 ///
-/// assert_eq!(devts::toolkit::format_utc(Duration::from_secs(86_400)), "1970-01-02 00:00:00 UTC");
+/// assert_eq!(devts::__private::format_utc(Duration::from_secs(86_400)), "1970-01-02 00:00:00 UTC");
 /// ```
 pub fn format_utc(since_epoch: Duration) -> String {
     let days = since_epoch.as_secs() / 86_400;

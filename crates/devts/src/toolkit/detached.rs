@@ -23,7 +23,7 @@ use futures_util::FutureExt;
 /// fn flush(peer: NodeId, cx: &Cluster) {
 ///     let node = cx.clone();
 ///     let mut flushed = Box::pin(async move { _ = node.request(peer, Flush).await });
-///     if devts::toolkit::poll_detached(cx, &mut flushed).is_none() {
+///     if devts::__private::poll_detached(cx, &mut flushed).is_none() {
 ///         cx.spawn(flushed);
 ///     }
 /// }

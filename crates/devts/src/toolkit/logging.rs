@@ -51,7 +51,7 @@ pub fn warn_throttled(cluster: &Cluster, target: &'static str, key: &str, text: 
 /// # Examples
 ///
 /// ```
-/// assert_eq!(devts::toolkit::format_size(1536), "1.5 KiB");
+/// assert_eq!(devts::__private::format_size(1536), "1.5 KiB");
 /// ```
 pub fn format_size(bytes: usize) -> String {
     crate::diagnostics::stats::bytes(bytes as u64)

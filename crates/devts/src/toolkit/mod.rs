@@ -23,17 +23,17 @@
 
 #[cfg(feature = "cbor")]
 mod cbor;
-mod detached;
-mod disk;
+pub(crate) mod detached;
+pub(crate) mod disk;
 mod extension;
 pub(crate) mod feed;
-mod journal_time;
+pub(crate) mod journal_time;
 mod lazy;
-mod logging;
+pub(crate) mod logging;
 mod quorum;
 pub(crate) mod requests;
-mod schema;
-mod seeds;
+pub(crate) mod schema;
+pub(crate) mod seeds;
 mod shared_reader;
 mod shared_state;
 mod standby;
@@ -56,22 +56,3 @@ pub use requests::{Replies, RequestAll, RequestOwner};
 pub use shared_reader::SharedReader;
 pub use shared_state::SharedState;
 pub use usage::report_usage;
-
-// These are stable, but either superseded or of use only to the other crates of devts.
-#[doc(hidden)]
-pub use {
-    crate::message::backup,
-    crate::sync::feed::FeedQueue,
-    crate::sync::ring::FeedRing,
-    crate::sync::yield_once,
-    crate::text::date::format_utc,
-    detached::poll_detached,
-    devts_codec::encode::{read_cbor_seed, write_cbor},
-    disk::extend_join,
-    journal_time::{record_time, replayed_time, request_checkpoint},
-    logging::format_file_size,
-    logging::format_size,
-    schema::schema_of,
-    seeds::{InvalidSeed, validate_seeds},
-    turns::{check_can_wait, post_turn},
-};

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 /// # Examples
 ///
 /// ```
-/// use devts::toolkit::schema_of;
+/// use devts::__private::schema_of;
 ///
 /// assert_eq!(schema_of::<Vec<u32>>(), schema_of::<Vec<u32>>());
 /// assert_ne!(schema_of::<Vec<u32>>(), schema_of::<Vec<String>>());

@@ -12,7 +12,7 @@ use std::fmt;
 /// # Examples
 ///
 /// ```
-/// use devts::toolkit::validate_seeds;
+/// use devts::__private::validate_seeds;
 ///
 /// assert!(validate_seeds("db-1:2233,10.0.0.7:2233").is_ok());
 /// assert_eq!(validate_seeds("db-1:2233,db-2:0").unwrap_err().address(), "db-2:0");

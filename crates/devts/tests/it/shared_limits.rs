@@ -3,7 +3,7 @@
 use devts::rt::Runtime;
 use devts::security::Keyring;
 use devts::sim::World;
-use devts::toolkit::backup::{BackupRequest, BackupResponse};
+use devts::__private::backup::{BackupRequest, BackupResponse};
 use devts::{Node, NodeHandle};
 use devts_fixtures::{SECOND, with_world};
 

@@ -333,7 +333,7 @@ fn checkpoint_hangs_only_if_it_takes_much_longer_than_its_size_explains() {
             let node = process.join(Archive(vec![7; 48 << 20].into())).data("archive").await.unwrap();
             world.sleep(5 * SECOND).await;
             host.disk().set_speed(Some(speed));
-            node.with(|_, cx| devts::toolkit::request_checkpoint(cx)).await.unwrap();
+            node.with(|_, cx| devts::__private::request_checkpoint(cx)).await.unwrap();
             let mut has_hung = false;
             for _ in 0..40 {
                 world.sleep(SECOND).await;

@@ -5,7 +5,7 @@
 
 use super::rounds::TIMEOUT;
 use crate::Result;
-use devts_nodes::store::internal::LeadRequest;
+use devts_nodes::store::__private::LeadRequest;
 use devts_nodes::store::{Machine, StoreHandle};
 use std::time::{Duration, Instant};
 

@@ -7,7 +7,7 @@
 use super::events::{Batch, Check, Operation, Verdict};
 use devts::errors::RequestError;
 use devts::{Cluster, NodeId};
-use devts_store::internal::sync::lock;
+use devts_store::__private::sync::lock;
 use futures_channel::{mpsc, oneshot};
 use futures_util::StreamExt;
 use futures_util::future::{Either, select};

@@ -7,7 +7,7 @@ use devts::handlers::Reply;
 use devts::membership::Life;
 use devts::toolkit::warn_throttled;
 use devts::{Cluster, Context, Error};
-use devts_store::internal::network::scale_timeout;
+use devts_store::__private::network::scale_timeout;
 use std::time::Duration;
 
 /// How many operations can wait for their buckets. The callers of further operations retry.

@@ -8,7 +8,7 @@ use devts::errors::RequestError;
 use devts::membership::Life;
 use devts::toolkit::owner_rank;
 use devts::{Cluster, NodeId};
-use devts_store::internal::hash::hash_words;
+use devts_store::__private::hash::hash_words;
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]

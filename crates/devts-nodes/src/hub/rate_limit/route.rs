@@ -6,7 +6,7 @@ use devts::errors::RequestError;
 use devts::membership::GUEST;
 use devts::toolkit::Backoff;
 use devts::{Cluster, NodeId};
-use devts_store::internal::sync::lock;
+use devts_store::__private::sync::lock;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

@@ -12,7 +12,7 @@ use super::state::RateLimits;
 use devts::errors::RequestError;
 use devts::membership::GUEST;
 use devts::{Cluster, NodeId};
-use devts_store::internal::sync::lock;
+use devts_store::__private::sync::lock;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, Weak};
 use std::task::Poll;

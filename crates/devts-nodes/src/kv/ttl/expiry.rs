@@ -18,7 +18,7 @@ use crate::kv::name::replica_kind;
 use crate::kv::node::Kv;
 use crate::kv::snapshot::{Clocks, Countdown, Countdowns};
 use bytes::Bytes;
-use devts::toolkit::{record_time, replayed_time, request_checkpoint};
+use devts::__private::{record_time, replayed_time, request_checkpoint};
 use devts::{Cluster, Context, Member};
 use std::time::Duration;
 

@@ -9,7 +9,7 @@ use crate::kv::entry::Entry;
 use crate::kv::map::deadlines::{Deadline, DeadlineSource};
 use crate::kv::node::Kv;
 use devts::{Cluster, Context, Event, NodeId};
-use devts_store::internal::hash::hash_bytes;
+use devts_store::__private::hash::hash_bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;

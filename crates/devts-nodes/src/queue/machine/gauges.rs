@@ -5,7 +5,7 @@
 use crate::queue::report::QueueStats;
 use crate::queue::shared::Shared;
 use devts::Cluster;
-use devts_store::internal::sync::lock;
+use devts_store::__private::sync::lock;
 
 struct Gauge {
     /// The names of the total and of the series for each queue.

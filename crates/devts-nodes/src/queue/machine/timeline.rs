@@ -1,7 +1,7 @@
 //! `Timeline`: waiting jobs in the order of their due times, and how many of them are due.
 
 use crate::queue::report::JobId;
-use devts_store::internal::sync::lock;
+use devts_store::__private::sync::lock;
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Included};
 use std::sync::{Mutex, PoisonError};
@@ -65,7 +65,7 @@ impl Timeline {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use devts_store::internal::hash::hash_words;
+    use devts_store::__private::hash::hash_words;
 
     #[test]
     fn count_is_exact_whichever_way_the_time_moves() {

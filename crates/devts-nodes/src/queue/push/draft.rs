@@ -11,7 +11,7 @@ use crate::queue::sip;
 use crate::queue::trace;
 use devts::Cluster;
 use devts::errors::CodecError;
-use devts_store::internal::hash::hash_words;
+use devts_store::__private::hash::hash_words;
 use std::time::Duration;
 
 pub(super) struct Draft {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use devts::Cluster;
 use devts::codecs::Codec;
 use devts::toolkit::to_cbor_unchecked;
-use devts_store::internal::{Effect, call_machine};
+use devts_store::__private::{Effect, call_machine};
 use devts_store::{Machine, RemoteStore, StoreError, StoreHandle};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

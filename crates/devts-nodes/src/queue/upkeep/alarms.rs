@@ -8,7 +8,7 @@ use crate::queue::machine::state::millis;
 use crate::queue::shared::Shared;
 use devts::Cluster;
 use devts_store::StoreHandle;
-use devts_store::internal::sync::lock;
+use devts_store::__private::sync::lock;
 use futures_channel::oneshot;
 use std::sync::Arc;
 use std::time::Duration;

@@ -11,7 +11,7 @@ use crate::queue::machine::command::{Command, Expiry, Operation, Reply, Response
 use crate::queue::machine::state::Holder;
 use crate::queue::shared::Shared;
 use devts::{Cluster, NodeId};
-use devts_store::internal::sync::lock;
+use devts_store::__private::sync::lock;
 use devts_store::{StoreError, StoreHandle};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;

@@ -15,8 +15,8 @@ use super::machine::Queues;
 use super::shared::Shared;
 use devts::Cluster;
 use devts_store::StoreHandle;
-use devts_store::internal::attempt::first;
-use devts_store::internal::urgent;
+use devts_store::__private::attempt::first;
+use devts_store::__private::urgent;
 use std::fmt::Display;
 use std::sync::atomic::Ordering::Relaxed;
 

@@ -22,7 +22,7 @@ use crate::queue::upkeep::{ALARM_LEAD, alarm};
 use devts::Feed;
 use devts::operations::StopGuard;
 use devts_store::StoreError;
-use devts_store::internal::attempt::{COMMIT_TIMEOUT, first};
+use devts_store::__private::attempt::{COMMIT_TIMEOUT, first};
 use futures_channel::oneshot;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;

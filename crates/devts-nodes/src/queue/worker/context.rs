@@ -7,7 +7,7 @@ use crate::queue::logging;
 use crate::queue::machine::Queues;
 use devts::Cluster;
 use devts_store::StoreHandle;
-use devts_store::internal::attempt::first;
+use devts_store::__private::attempt::first;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use futures_util::future::Shared;

@@ -11,7 +11,7 @@ use crate::queue::parent::Parent;
 use crate::queue::report::JobId;
 use bytes::Bytes;
 use devts::errors::DecodeError;
-use devts_store::internal::attempt::{self, AttemptResult, catch_panic};
+use devts_store::__private::attempt::{self, AttemptResult, catch_panic};
 use futures_util::future::BoxFuture;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 

@@ -4,8 +4,8 @@ use crate::queue::limits::ERROR_BYTES;
 use crate::queue::machine::command::{ClaimedJob, Outcome};
 use crate::queue::machine::state::millis;
 use crate::queue::settings::QueueSettings;
-use devts_store::internal::attempt::{MAX_DURATION, TimeLimits};
-use devts_store::internal::hash::hash_words;
+use devts_store::__private::attempt::{MAX_DURATION, TimeLimits};
+use devts_store::__private::hash::hash_words;
 use std::time::Duration;
 
 const HOUR: Duration = Duration::from_secs(3600);

@@ -11,10 +11,10 @@ use crate::queue::machine::command::{ClaimedJob, Outcome};
 use crate::queue::machine::postponed::BacklogEstimate;
 use crate::queue::machine::state::millis;
 use crate::queue::parent::Parent;
-use devts_store::internal::attempt::MAX_DURATION;
-use devts_store::internal::attempt::retry::When;
-use devts_store::internal::hash::hash_words;
-use devts_store::internal::sync::lock;
+use devts_store::__private::attempt::MAX_DURATION;
+use devts_store::__private::attempt::retry::When;
+use devts_store::__private::hash::hash_words;
+use devts_store::__private::sync::lock;
 use std::time::Duration;
 
 // Like all delays of the state, these are in milliseconds.

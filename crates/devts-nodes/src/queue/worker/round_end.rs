@@ -12,7 +12,7 @@ use crate::queue::parent::Parent;
 use crate::queue::report::JobId;
 use bytes::Bytes;
 use devts_store::StoreError;
-use devts_store::internal::attempt::{COMMIT_TIMEOUT, first};
+use devts_store::__private::attempt::{COMMIT_TIMEOUT, first};
 use std::time::Duration;
 
 /// This is not valid CBOR, so no handler of any release receives it.

@@ -2,8 +2,8 @@
 
 use super::context::Context;
 use crate::queue::report::JobId;
-use devts_store::internal::attempt::watch::{CHECK_INTERVAL, Finding, History, Watch};
-use devts_store::internal::sync::lock;
+use devts_store::__private::attempt::watch::{CHECK_INTERVAL, Finding, History, Watch};
+use devts_store::__private::sync::lock;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard};

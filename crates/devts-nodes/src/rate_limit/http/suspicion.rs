@@ -1,7 +1,7 @@
 //! Warns when all clients seem to share the address of a proxy, and therefore one rate limit.
 
 use super::network::PRIVATE;
-use devts_store::internal::sync::lock;
+use devts_store::__private::sync::lock;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;

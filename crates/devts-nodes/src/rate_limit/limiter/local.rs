@@ -4,7 +4,7 @@ use super::{Decision, RateLimiter};
 use crate::hub::error::HubError;
 use crate::hub::rate_limit::events::{Check, Operation, Verdict};
 use crate::hub::shared::Shared;
-use devts_store::internal::sync::lock;
+use devts_store::__private::sync::lock;
 
 const DECIDED: &str = "decided a request from a local bucket, because the key's owner does not respond. \
                        Until it responds or is removed, each instance allows the limit for its keys";

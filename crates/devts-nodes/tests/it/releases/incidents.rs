@@ -12,7 +12,7 @@ use devts_fixtures::{SECOND, try_with_world};
 use devts_nodes::backup::{Backup, Backups};
 use devts_nodes::queue::{Queues, QueuesHandle};
 use devts_nodes::store::StoreError;
-use devts_store::internal::SurveyRequest;
+use devts_store::__private::SurveyRequest;
 use std::fs;
 use std::path::Path;
 

@@ -6,7 +6,7 @@ use crate::machine::digest::Digester;
 use crate::machine::format::guard;
 use crate::support::sync::lock;
 use devts::Event;
-use devts::toolkit::write_cbor;
+use devts::__private::write_cbor;
 use std::any::Any;
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex};

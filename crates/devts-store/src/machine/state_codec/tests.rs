@@ -12,7 +12,7 @@ use crate::storage::blob::Blob;
 use crate::storage::scratch::Scratch;
 use crate::{At, Machine};
 use bytes::Bytes;
-use devts::toolkit::read_cbor_seed;
+use devts::__private::read_cbor_seed;
 use model::{Generator, Value};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

@@ -14,7 +14,7 @@ use crate::storage::blob::Blob;
 use crate::storage::record::DiskId;
 use crate::support::logging::log_line;
 use devts::Cluster;
-use devts::toolkit::format_file_size;
+use devts::__private::format_file_size;
 use log::Level;
 use std::io::Read;
 use std::sync::Arc;

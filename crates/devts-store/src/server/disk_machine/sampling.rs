@@ -12,7 +12,8 @@ use crate::server::life_cycle::epoch::{Epoch, EpochWatch};
 use crate::support::busy::{Busy, BusyToken};
 use crate::support::logging::{log_line, warn_throttled};
 use devts::Cluster;
-use devts::toolkit::{format_file_size, unblock_disk};
+use devts::__private::format_file_size;
+use devts::toolkit::unblock_disk;
 use log::Level;
 use std::time::Duration;
 

@@ -24,7 +24,7 @@ use crate::storage::blob::Blob;
 use crate::storage::encoded::EncodedMachine;
 use crate::storage::record::DiskId;
 use crate::support::logging::log_line;
-use devts::toolkit::format_size;
+use devts::__private::format_size;
 use log::Level;
 use std::future::ready;
 use std::sync::Arc;

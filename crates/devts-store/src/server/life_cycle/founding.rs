@@ -17,7 +17,7 @@ use crate::support::logging::log_line;
 use devts::__private::Setting;
 use devts::__private::founding::{self, Holding};
 use devts::Event;
-use devts::toolkit::format_file_size;
+use devts::__private::format_file_size;
 use log::Level;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

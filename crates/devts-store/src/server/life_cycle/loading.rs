@@ -7,7 +7,7 @@ use crate::support::stall::StallWatch;
 use devts::__private::name_turn;
 use devts::Cluster;
 use devts::errors::JoinError;
-use devts::toolkit::{extend_join, format_file_size};
+use devts::__private::{extend_join, format_file_size};
 use log::Level;
 use std::future::poll_fn;
 use std::pin::pin;

@@ -9,7 +9,8 @@ use crate::server::host::condition::Hold;
 use crate::server::member::Member;
 use crate::support::logging::log_line;
 use devts::rt::Space;
-use devts::toolkit::{format_file_size, unblock_disk};
+use devts::__private::format_file_size;
+use devts::toolkit::unblock_disk;
 use log::Level;
 use std::time::Duration;
 

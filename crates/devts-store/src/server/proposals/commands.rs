@@ -14,7 +14,7 @@ use crate::server::member::Member;
 use crate::storage::proposal::{Command, Proposal};
 use bytes::{Bytes, BytesMut};
 use devts::errors::RequestError;
-use devts::toolkit::yield_once;
+use devts::__private::yield_once;
 use devts::{Event, NodeId};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

@@ -11,7 +11,7 @@ use devts_fixtures::store::hosts::{kill_all, with_hosts};
 use devts_fixtures::store::ledger;
 use devts_fixtures::{MILLISECOND, SECOND, forward, slow_link};
 use devts_nodes::backup::{Backup, BackupError, Backups, Recovery};
-use devts_store::internal::{Download, Upload};
+use devts_store::__private::{Download, Upload};
 use devts_store::{RemoteStore, Store, StoreHandle};
 use futures_util::future::{join, select, try_join_all};
 use std::io;

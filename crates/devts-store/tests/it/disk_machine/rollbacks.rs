@@ -8,7 +8,7 @@ use devts_fixtures::disks::{directory, power_cycle, wipe};
 use devts_fixtures::store::hosts::with_hosts;
 use devts_fixtures::{SECOND, logs};
 use devts_nodes::backup::Backups;
-use devts_store::internal::Download;
+use devts_store::__private::Download;
 use devts_store::{RemoteStore, StoreError};
 use futures_util::future::try_join_all;
 

@@ -6,7 +6,7 @@ use devts::sim::{Fault, Machine};
 use devts_fixtures::SECOND;
 use devts_fixtures::disks::{directory, hang_once};
 use devts_fixtures::store::hosts::{kill_all, with_hosts};
-use devts_store::internal::{Health, ReplicaOverview, Role, StoreOverview, status_within};
+use devts_store::__private::{Health, ReplicaOverview, Role, StoreOverview, status_within};
 
 async fn overview(node: &Instance) -> StoreOverview {
     StoreOverview::of_all(&status_within(node.store.node(), SECOND).await).remove(0)

@@ -14,7 +14,7 @@ use devts_fixtures::store::recovery::wait_until_all_work;
 use devts_fixtures::store::trail::Trail;
 use devts_fixtures::{Operate, SECOND, logs, wait_while};
 use devts_nodes::backup::Backups;
-use devts_store::internal::attempt;
+use devts_store::__private::attempt;
 use devts_store::{Store, StoreHandle};
 use futures_util::FutureExt;
 use futures_util::future::{join, join_all};

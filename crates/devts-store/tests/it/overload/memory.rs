@@ -9,7 +9,7 @@ use devts_fixtures::disks::directory;
 use devts_fixtures::load::Outcome;
 use devts_fixtures::store::hosts::with_hosts;
 use devts_fixtures::store::workload::outcome;
-use devts_store::internal::urgent;
+use devts_store::__private::urgent;
 use devts_store::{At, Machine, Store, StoreHandle};
 use futures_channel::oneshot;
 use futures_util::future::{join, try_join_all};

@@ -17,7 +17,7 @@ use crate::message::event::Event;
 use crate::node_core::TURN_EXTRA;
 use crate::sync::lock;
 use crate::sync::scope::{Scope, untraced};
-use crate::toolkit::poll_detached;
+use crate::toolkit::detached::poll_detached;
 use devts_codec::encode::Codec;
 use devts_proto::sorted::SortedMap;
 use devts_proto::{Life, NodeId};

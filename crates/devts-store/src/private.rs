@@ -5,6 +5,7 @@
 pub use crate::api::handle::{applied_index, urgent};
 pub use crate::api::node::store_in_process;
 pub use crate::disk_machine::engine::Trial;
+pub use crate::machine::Never;
 pub use crate::machine::lossless::decode_without_loss;
 pub use crate::remote::download::Download;
 pub use crate::remote::lead::LeadRequest;
@@ -17,7 +18,7 @@ pub use crate::server::life_cycle::restore::survey::{Survey, SurveyRequest};
 pub use crate::server::life_cycle::restore::upload::{CheckUpload, Upload};
 pub use crate::server::life_cycle::second_store::Reinstate;
 pub use crate::status::overview::{Health, ReplicaOverview, Role, StoreOverview};
-pub use crate::status::{status_rank, status_within};
+pub use crate::status::{leases_of, status_rank, status_within};
 pub use crate::storage::archive::{Archive, ArchiveWriter, KV, Section, StoreFile};
 pub use crate::storage::backup::SKIPPED_VERSIONS;
 pub use crate::support::logging::escape_controls;
