@@ -23,9 +23,9 @@
 //! # process.stop().await }) }
 //! ```
 //!
-//! Each part can also be used alone, by joining only its node:
+//! Each service can also be used alone, by joining only its node:
 //!
-//! | part | node | handle |
+//! | service | node | handle |
 //! |---|---|---|
 //! | `sessions` | [`Kv`] | `sessions::SessionStore` |
 //! | [rate limits](rate_limit), [`presence`], [`topics`] | [`Hub`] | [`HubHandle`] |
@@ -95,7 +95,7 @@
 //!
 //! | To | Start with | Related types |
 //! |---|---|---|
-//! | run all parts of a web service | [`Services`] | [`ServicesBuilder`] |
+//! | run all services of a web application | [`Services`] | [`ServicesBuilder`] |
 //! | read and write the map | [`KvHandle`] | [`Writing`], [`WritingIf`], [`KvError`], [`WriteError`] |
 //! | follow its changes and lost writes | [`KvHandle::watch`], [`KvHandle::notices`] | [`Change`], [`Notice`], [`Overwrote`], [`Refusal`] |
 //! | configure it | [`Kv`], [`KvConfig`] | [`Limits`], [`Quota`], [`EvictionClass`], [`QuotaUsage`] |

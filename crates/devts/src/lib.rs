@@ -261,7 +261,7 @@ pub use devts_tokio::Tokio;
 /// - A value that omits a field which has no `#[serde(default)]`
 ///
 /// A state that could not be restored is never written to disk. The node logs the reason and keeps the events
-/// in its write-ahead log instead.
+/// in its journal instead.
 ///
 /// Channel messages and `info` values are not checked. If they omit a field during serialization, make sure
 /// that the field's default equals the omitted value.

@@ -91,7 +91,7 @@ async fn execute(
     }
 }
 
-/// The first revision is refused, because its command would end the rollback to 0.1.2 and change nothing.
+/// The first revision is refused, because its command would change nothing.
 async fn use_revision(State(database): State<Database>, Path(number): Path<u8>) -> Response {
     let revision =
         Revision::from_number(number).filter(|revision| !revision.is_first()).ok_or_else(|| {

@@ -21,7 +21,7 @@ pub(crate) fn publish_url(node: &Cluster, mut listening: SocketAddr) -> devts::R
     Ok(node.set_info(&format!("http://{listening}"))?)
 }
 
-/// Returns `None` for an instance that is still starting, or runs 0.1.2.
+/// Returns `None` for an instance that is still starting.
 fn url(member: &Member) -> Option<String> {
     member.info().ok()
 }

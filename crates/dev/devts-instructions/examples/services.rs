@@ -1,4 +1,4 @@
-//! The parts of a web service, without a web framework.
+//! The services of `devts-nodes`, without a web framework.
 
 #![allow(clippy::print_stdout, reason = "programs print their results")]
 

@@ -259,7 +259,7 @@ mod tests {
         ip: IpAddr,
     }
 
-    /// Builds before 0.1.0 expect the human-readable encoding inside tagged enums, and nowhere else.
+    /// The stored format has the human-readable encoding inside tagged enums, and nowhere else.
     #[test]
     fn only_tagged_enums_use_the_human_readable_encoding() {
         let ip = IpAddr::from([10, 0, 0, 7]);

@@ -65,8 +65,8 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Returns whether to use the human-readable encoding of types such as `IpAddr`. Current nodes can decode
-    /// it anywhere, but builds before 0.1.0 expect it only inside tagged enums.
+    /// Returns whether to use the human-readable encoding of types such as `IpAddr`. Nodes can decode it
+    /// anywhere, but by default the stored format has it only inside tagged enums.
     fn use_human_readable(self) -> bool {
         self.is_tagged || use_human_readable()
     }

@@ -30,7 +30,7 @@ impl RefUnwindSafe for Backup {}
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Part {
-    /// The node kind. `None` in the result of [`RemoteStore::backup`](crate::store::RemoteStore::backup).
+    /// The node kind. `None` for a file that holds a single store and does not record its kind.
     pub kind: Option<String>,
     /// The size of the data in bytes.
     pub bytes: usize,

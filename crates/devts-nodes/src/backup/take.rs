@@ -150,8 +150,8 @@ impl Backups {
         let omitted = unselected.into_iter().map(with_reason).collect();
         let (mut included, others): (Vec<_>, _) =
             included.into_iter().partition(|kind| is_map_or_store(kind));
-        // A store that finds no section of its kind restores the first one, and 0.1.0 always does.
-        // That should be the store of the instance that was addressed.
+        // A store that finds no section of its kind restores the first one. That should be the store
+        // of the instance that was addressed.
         included.sort_by_cached_key(|kind| {
             let first = self.members(kind).into_iter().next();
             (Section::is_map_kind(kind), first.map(|member| member.address) != Some(self.preferred))

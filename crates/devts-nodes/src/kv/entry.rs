@@ -13,7 +13,7 @@ use std::time::Duration;
 /// The [retention](Entry::retention) of a tombstone that is needed only until every replica has received it.
 pub(crate) const UNTIL_RECEIVED: Duration = Duration::from_millis(1);
 /// The retention of a revocation whose key is not known to have had a value, so that its TTL is unknown too.
-/// A node of 0.1.2 discards such a tombstone before all other revocations.
+/// Such a tombstone must not displace the revocations of keys that had a value.
 pub(crate) const UNVERIFIED: Duration = Duration::from_millis(2);
 
 /// A write to one key.

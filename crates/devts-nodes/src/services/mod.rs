@@ -41,7 +41,7 @@ const STORE_DIRECTORY: &str = "queues";
 /// | [`rate_limiter`](Services::rate_limiter), [`presence`](Services::presence), [`subscribe`](Services::subscribe), [`publish`](Services::publish) | [`Hub`](crate::Hub) | no | no |
 /// | [`queue`](Services::queue), [`lease`](Services::lease), [`store`](Services::store) | [`Store`](crate::store::Store) with [`Queues`] | yes | yes |
 ///
-/// If you need only some parts, join just their nodes. `SessionStore`, [`HubHandle`] and [`QueuesHandle`]
+/// If you need only some services, join just their nodes. `SessionStore`, [`HubHandle`] and [`QueuesHandle`]
 /// offer the same functions, and a process that runs only a `Hub` needs no data directory.
 ///
 /// # Adding the services to a running cluster

@@ -20,7 +20,7 @@ pub(crate) const ENDING_PREFIX: &str = "sessions/ended/";
 /// The settings of the sessions on one node.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct SessionPolicy {
-    /// Defaults to the limits of the map, which were the only bound on sessions in 0.1.0.
+    /// Defaults to the limits of the map.
     pub(crate) capacity: Option<Limits>,
 }
 

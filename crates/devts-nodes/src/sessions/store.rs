@@ -220,7 +220,7 @@ impl SessionStore {
     ///
     /// An operator can end a session by deleting this key, although it is reserved.
     ///
-    /// A session that 0.1.0 or 0.1.1 has stored under its id is moved to this key in the background.
+    /// A session that an earlier release has stored under its id is moved to this key in the background.
     pub fn key(id: &Id) -> String {
         Keys::of(id).hashed
     }

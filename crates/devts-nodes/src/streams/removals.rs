@@ -1,8 +1,8 @@
 //! `Removals`: the newest message that each stream has lost, which decides whether a subscriber has lagged.
 //!
 //! The [`Log`] only has an upper bound for that, because all streams share its floor. This table is not part
-//! of the replicated state, which 0.1.2 must be able to read and to reproduce, so no command may depend on
-//! it. A replica that starts from a snapshot [backfills](super::backfill) the table from its peers.
+//! of the replicated state, whose stored format has no field for it, so no command may depend on it.
+//! A replica that starts from a snapshot [backfills](super::backfill) the table from its peers.
 //!
 //! Invariant: the table may overstate a loss, but never understates one. That also holds if two names have
 //! the same hash, because they then share the greater index.

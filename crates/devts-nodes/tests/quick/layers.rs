@@ -86,7 +86,7 @@ fn no_file_imports_from_a_higher_layer() {
 #[test]
 fn queue_imports_only_the_public_api_of_the_store() {
     // These know nothing of a store, except for `urgent`, which only matters during an overload, and
-    // `call_machine`, which is `RemoteStore::apply` or `query` with an error that need not be parsed.
+    // `call_machine`, which is `RemoteStore::apply` or `query` with a distinct error for an unknown query.
     let helpers = [
         "attempt::",
         "decode_without_loss;",

@@ -3,7 +3,7 @@
 use super::File;
 use std::io;
 
-/// The fsync of a write-ahead log may have to wait for all pending writes on its disk, so more unsynced data
+/// The fsync of a journal may have to wait for all pending writes on its disk, so more unsynced data
 /// than this would delay commits.
 const MAX_UNSYNCED: usize = 8 << 20;
 

@@ -71,7 +71,7 @@ trait OwnedServer: BorrowMut<Server> + Send {}
 
 impl OwnedServer for Server {}
 
-// As a supertrait, `Debug` would be compiled for all parts of a server, although few programs print a
+// As a supertrait, `Debug` would be compiled for all components of a server, although few programs print a
 // `Store`.
 impl fmt::Debug for dyn OwnedServer {
     #[inline]

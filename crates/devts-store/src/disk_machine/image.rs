@@ -7,7 +7,7 @@
 //! Format 2 adds records of more than 16 MiB. The header is sent before any record is read, so it says 1, and
 //! each long record announces the format itself: it starts with a frame that has the length [`LONG`], and as
 //! its payload the number 2 (1 byte) and the record's length (8 bytes). Ordinary frames with its pieces
-//! follow. 0.1.2 refuses such an image as damaged.
+//! follow.
 
 use super::erased::describe;
 use super::position::FilePosition;

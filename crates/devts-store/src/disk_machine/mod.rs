@@ -146,7 +146,7 @@ pub trait DiskMachine: Send + 'static {
     /// the new one. If the snapshot yields an error, keep the old state and return that error.
     ///
     /// Fsync a large state every few megabytes while you write it. One fsync of hundreds of megabytes delays
-    /// every other fsync on that disk, including those of the write-ahead log.
+    /// every other fsync on that disk, including those of the store's journal.
     ///
     /// Backups consist of these records, so keep accepting those that earlier releases of your program wrote.
     /// A restore first tries its backup on one node, where an error only refuses the restore.

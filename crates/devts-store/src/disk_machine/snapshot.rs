@@ -6,9 +6,8 @@ use std::fmt;
 /// The whole state of a [`DiskMachine`](crate::DiskMachine), as an iterator over records.
 ///
 /// The machine chooses what a record is, such as a key with its value, or a piece of a file. A record can
-/// have any size that fits into memory, but 0.1.2 cannot read one of more than 16 MiB.
-/// [`install`](crate::DiskMachine::install) receives the same records in the same order, and the store
-/// verifies their checksums.
+/// have any size that fits into memory. [`install`](crate::DiskMachine::install) receives the same records in
+/// the same order, and the store verifies their checksums.
 ///
 /// # Examples
 ///

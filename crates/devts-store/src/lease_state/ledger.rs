@@ -28,7 +28,7 @@ pub(crate) struct Ledger {
     /// The due times up to this one, in seconds, have an outcome, are the current run, or wait in `lineup`.
     pub(crate) settled: u64,
     pub(crate) runs: Runs,
-    /// Encoded after the other fields, where 0.1.1 ignores it.
+    /// Encoded after the other fields, and absent from the ledgers that 0.1.1 has stored.
     #[serde(skip)]
     pub(crate) lineup: Lineup,
     /// The version that this value was read at, which the next write expects. 0 if it is not stored yet.

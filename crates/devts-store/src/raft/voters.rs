@@ -211,8 +211,8 @@ impl Reconfiguration {
             return replace(failed);
         }
         // A non-voter can hold a vote if it was a voter before it restarted with `DEVTS_VOTE=never`, or if
-        // 0.1.2 has promoted it before an upgrade. The leader is replaced last, because that costs an
-        // election.
+        // the stored configuration is from 0.1.2, which promoted any node. The leader is replaced last,
+        // because that costs an election.
         let non_voter = voters
             .iter()
             .copied()

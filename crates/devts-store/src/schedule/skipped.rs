@@ -85,7 +85,7 @@ fn is_unstarted(ledger: &Ledger, record: &RunRecord, due: u64) -> bool {
     // One schedule can miss a single time for which another one has run.
     let is_of_all_schedules = record.due < record.last_due || ledger.schedules.len() == 1;
     let is_range = record.cause == STILL_TO_COME || (record.cause == MISSED && is_of_all_schedules);
-    // A holder of 0.1.2 leaves the record unchanged when it runs times of the range.
+    // In a ledger that 0.1.2 has stored, the range can include times that have since run.
     let has_run =
         |other: &RunRecord| other.outcome != RunOutcome::Skipped && (due..=last).contains(&secs(other.due));
     record.outcome == RunOutcome::Skipped

@@ -1,4 +1,4 @@
-//! Passes the output of the replica to the parts of a member, in a fixed order.
+//! Passes the output of the replica to the components of a member, in a fixed order.
 
 use super::Server;
 use super::common::Common;

@@ -33,7 +33,7 @@ pub(super) struct Member {
     pub(super) initial_base: u64,
     pub(super) sample_writer: SampleWriter,
 
-    // The parts, whose fields are private.
+    // The components, whose fields are private.
     pub(super) persistence: Persistence,
     pub(super) leadership: Leadership,
     pub(super) peers: Peers,

@@ -3,15 +3,16 @@
 //! [`Server`] is the state of the node, and is only accessed in turns. It consists of the [`Phase`] that its
 //! disk is in, and of what is [`Common`] to all phases. [`life_cycle`] has every change of the phase.
 //!
-//! In its main phase, the server is a [`Member`](member::Member), whose state is divided into parts. Each
-//! part has a folder, and only the files in that folder can access its fields. The files beside this one
-//! connect the parts: [`input`] passes them the ticks and the messages, and [`advance`] the output of Raft.
+//! In its main phase, the server is a [`Member`](member::Member), whose state is divided into components.
+//! Each component has a folder, and only the files in that folder can access its fields. The files beside
+//! this one connect the components: [`input`] passes them the ticks and the messages, and [`advance`] the
+//! output of Raft.
 //!
 //! The receiver of a method shows what the method can touch:
 //!
-//! * A method of a part changes only that part and its arguments.
-//! * A method of `Member` also starts background work, and calls the operations of other parts. It cannot
-//!   change the phase, and returns a [`Fault`](life_cycle::phase::Fault) if the phase has to end.
+//! * A method of a component changes only that component and its arguments.
+//! * A method of `Member` also starts background work, and calls the operations of other components. It
+//!   cannot change the phase, and returns a [`Fault`](life_cycle::phase::Fault) if the phase has to end.
 //! * A method of [`Server`] can run in any phase, so it must check the phase.
 //!
 //! The same goes for the completion of background work. See [`epoch`](life_cycle::epoch).

@@ -44,7 +44,7 @@ pub struct Status {
     pub leases: Vec<LeaseInfo>,
     /// How many failures the store survives, as this node sees it. `None` if the node has not joined a store.
     pub availability: Option<Availability>,
-    /// The condition of the node's own replica. `None` only from a node before 0.1.3.
+    /// The condition of the node's own replica. It is always present in the status that a node reports.
     pub replica: Option<ReplicaStatus>,
 }
 

@@ -19,8 +19,8 @@
 //!
 //! The states of users' nodes follow the other sections, and each has a format number of its own. Their kinds
 //! and lengths are a further list at the end of the table of contents, which is absent if there are none.
-//! 0.1.1 ignores both, so it can restore the rest of the file after a rollback. It reports the states as
-//! omitted, because they are also listed there with the reason [`NEEDS_0_1_2`].
+//! The format also lists each state among the omitted kinds, with the reason [`NEEDS_0_1_2`]. The reader
+//! drops those entries.
 //!
 //! A file can be larger than memory, so everything here works in pieces, and blocks.
 

@@ -1,4 +1,4 @@
-//! The write-ahead log of a store: its state, and the blocking write to it.
+//! The journal (write-ahead log) of a store: its state, and the blocking write to it.
 
 use super::record::{DurableState, Record, RecoveredState};
 use crate::support::sync::lock;

@@ -1,4 +1,4 @@
-//! The replicated map, and its formats on disk: write-ahead log records, checkpoints and backups.
+//! The replicated map, and its formats on disk: journal records, checkpoints and backups.
 
 pub(crate) mod activity;
 pub(crate) mod appender;

@@ -1,7 +1,7 @@
 //! Scratch files, which hold large encodings that would otherwise be in memory.
 //!
 //! They are never the durable copy of anything. They are fsynced only so that the kernel has no backlog of
-//! writes, behind which an fsync of the write-ahead log would wait. Each is unlinked as soon as it is open,
+//! writes, behind which an fsync of the journal would wait. Each is unlinked as soon as it is open,
 //! so its space is freed with the last handle, even after a crash. Every block that is read back is compared
 //! with a checksum in memory. A block that cannot be written stays in memory, so writing never fails.
 
@@ -42,7 +42,7 @@ struct Shared {
 pub(crate) enum Problem {
     /// Nothing is lost, but the files should be [released](Scratch::release).
     Unwritable(io::Error),
-    /// The state has to be read from the write-ahead log again.
+    /// The state has to be read from the journal again.
     Unreadable(io::Error),
 }
 

@@ -9,8 +9,8 @@ use devts_proto::sorted::SortedSet;
 use std::io;
 use std::sync::{Arc, Mutex};
 
-/// What a temporary file holds. 0.1.2 uses the same patterns of names, so either release can sweep after the
-/// other.
+/// What a temporary file holds. The patterns of the names must not change, so that a sweep also finds the
+/// files that an earlier release has left.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Purpose {
     /// A backup that is being uploaded.

@@ -165,7 +165,7 @@ fn only_a_large_state_and_its_commands_are_kept_in_files() {
     });
 }
 
-/// The kernel would flush a backlog all at once, and an fsync of the write-ahead log would wait for that.
+/// The kernel would flush a backlog all at once, and an fsync of the journal would wait for that.
 #[test]
 #[ignore = "slow"]
 fn scratch_files_are_fsynced_as_they_are_written() {
@@ -201,7 +201,7 @@ fn corrupt_scratch_file_is_replaced_from_the_write_ahead_log() {
     });
 }
 
-/// Without free space the write-ahead log fails first, and with some the next scratch file does.
+/// Without free space the journal fails first, and with some the next scratch file does.
 #[test]
 #[ignore = "slow"]
 fn full_disk_gets_the_space_of_the_scratch_files_back() {

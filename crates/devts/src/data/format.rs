@@ -6,8 +6,8 @@
 //! | header | a frame: node id (8), disk id (8), cluster name (1 + n), kind (1 + n), optional length of the previous segment (8) |
 //! | frame | payload length (4), checksum of the length (4), checksum of the payload (4), payload |
 //!
-//! The length of the previous segment is absent in the first segment. Builds before 0.1.0 neither write nor
-//! read it.
+//! The length of the previous segment is absent in the first segment, and in the segments that builds before
+//! 0.1.0 have written.
 //!
 //! The last segment may end with zeros, which are preallocated space.
 //!

@@ -1,4 +1,4 @@
-//! The write-ahead log. It consists of segments `log-N` and checkpoints `state-N`. Checkpoint `N` replaces
+//! The journal. It consists of segments `log-N` and checkpoints `state-N`. Checkpoint `N` replaces
 //! all segments before `log-N`.
 
 mod segment;

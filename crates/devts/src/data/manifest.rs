@@ -7,7 +7,7 @@
 //! The file contains the segment number (8 bytes, little endian) followed by that segment's header.
 //!
 //! The manifest is only a lower bound. It is written after the segment is durable and is never fsynced, and
-//! builds before 0.1.0 do not update it. A missing, stale or torn manifest must never prevent a start.
+//! builds before 0.1.0 did not update it. A missing, stale or torn manifest must never prevent a start.
 
 use super::format::{self, Header};
 use bytes::{Buf, Bytes};

@@ -25,8 +25,8 @@
 //! have to skip the cause.
 //!
 //! A *time* says when this node handled the events that follow in the same commit, or is 0 if that has no
-//! meaning for them. It shares the kind of reactions, because 0.1.2 refuses a journal with an unknown kind,
-//! but ignores an empty range of reactions. The *emitters* share that kind so that 0.1.5 ignores them.
+//! meaning for them. The format has no kind of its own for a time or for the *emitters*. Both are stored
+//! with the kind of reactions, as an empty range.
 //!
 //! A type entry consists of the version (2), the schema fingerprint (8), the codec (1) and the name (1 + n).
 //!

@@ -124,8 +124,8 @@ struct Reader {
     next_reactions: Vec<Gap>,
     /// For each origin with a hole in its records, the first sequence number after the hole.
     after_missing: SortedMap<Life, u64>,
-    /// The last time record of the current commit. It must not outlast the commit, because 0.1.2 may have
-    /// written the next one.
+    /// The last time record of the current commit. It must not outlast the commit, because the next one may
+    /// have none, if 0.1.2 has written it.
     time: Option<Duration>,
 }
 

@@ -1,4 +1,4 @@
-//! The journal writer: a task that appends a node's buffered records to the write-ahead log.
+//! The journal writer: a task that appends a node's buffered records to the journal.
 //!
 //! Only one write is in flight at a time. Records that arrive in the meantime share the next fsync (group
 //! commit). Checkpoints are written by separate tasks, so they do not delay commits.

@@ -175,7 +175,7 @@ impl Driver {
 
     /// Returns the route of events that have arrived.
     fn route(&mut self, origin: Life) -> Route {
-        // Events of unknown kind come from a departed process of 0.1.0, which had no name. It may
+        // Events of unknown kind were stored for a departed process of 0.1.0, which had no name. It may
         // have been of this node's type, and a named node must not apply its events then.
         let fallback = if self.core.origins.own().is_named() { Route::Nowhere } else { Route::Handlers };
         self.known_route(origin).unwrap_or(fallback)

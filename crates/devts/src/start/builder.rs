@@ -124,8 +124,8 @@ impl<N: Node> Builder<N> {
     /// Persists the node's state in this directory, so that it survives a restart of the whole cluster. The
     /// node must have `#[snapshot]` and `#[restore]` methods.
     ///
-    /// The events that a turn emits are written to a write-ahead log and fsynced before other nodes or the
-    /// caller can observe the turn's effects.
+    /// The events that a turn emits are written to a journal (write-ahead log) and fsynced before other nodes
+    /// or the caller can observe the turn's effects.
     ///
     /// If the directory is empty and no running node has a state of this kind, the node
     /// [may have to wait](Builder::bootstrap) for `devts init`.

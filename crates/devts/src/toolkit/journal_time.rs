@@ -13,7 +13,7 @@ pub fn record_time(cluster: &Cluster, time: Option<Duration>) {
 }
 
 /// Returns what [`record_time`] has recorded for the event that is being replayed, to within 100 ms. The
-/// result is `None` for an event that 0.1.2 or an earlier release has stored.
+/// result is `None` for an event that was stored without a time.
 pub fn replayed_time(cluster: &Cluster) -> Option<Duration> {
     lock(&cluster.core.replayed_time).filter(|_| cluster.core.is_replay())
 }

@@ -88,7 +88,7 @@ fn no_file_uses_a_layer_above_it() {
     assert!(seen > 300, "the imports were not found");
 }
 
-/// A part owns its state and receives everything else as arguments.
+/// A component owns its state and receives everything else as arguments.
 #[test]
 fn no_part_of_a_task_uses_that_task() {
     let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");

@@ -2,8 +2,7 @@
 //! compactions cost in CPU time, latency, memory and disk space.
 //!
 //! Each [`member`] is a child process with a third of the writers. This process only observes them, through
-//! `/proc`, so the benchmark needs Linux. The members use only the API of devts 0.1.5, so that a build
-//! against that release can serve as the baseline.
+//! `/proc`, so the benchmark needs Linux.
 
 mod cpu;
 mod disk_space;

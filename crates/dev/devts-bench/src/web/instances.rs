@@ -58,7 +58,7 @@ impl Instances {
         (0..INSTANCES).map(|index| self.fleet[index].id())
     }
 
-    /// Waits until all parts of an instance work.
+    /// Waits until all services of an instance work.
     pub(super) fn wait_until_ready(&mut self, index: usize) -> Result {
         let start = Instant::now();
         while let Err(reason) = client::probe(self.ports[index], "/ready/all") {

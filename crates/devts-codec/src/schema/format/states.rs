@@ -3,13 +3,13 @@
 use crate::schema::layout::Layout;
 
 /// Combines the two schema texts of a state type that has aliases into `!<T#>:U`. `T` is the current text,
-/// which records aliases, and `U` is the legacy text, which treats them as separate variants. Builds before
-/// 0.1.0 parse the result as just `U`.
+/// which records aliases, and `U` is the legacy text, which treats them as separate variants. `U` is needed
+/// for the states that builds before 0.1.0 have stored.
 pub(in crate::schema) fn with_aliases(by_name: &str, expected_legacy: &str) -> String {
     format!("!<{by_name}#>:{expected_legacy}")
 }
 
-/// Splits a state schema into the text with aliases and the text that builds before 0.1.0 use.
+/// Splits a state schema into the text with aliases and the text that builds before 0.1.0 have stored.
 pub(in crate::schema) fn state_texts(schema: &str) -> (&str, &str) {
     schema.strip_prefix("!<").and_then(|rest| rest.split_once("#>:")).unwrap_or((schema, schema))
 }

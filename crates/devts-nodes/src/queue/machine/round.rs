@@ -1,9 +1,10 @@
 //! Rounds: the runs of a job between two postponements, which together push each child once.
 //!
 //! The mark of a child includes the number of its round, so a retry skips the child and the next round pushes
-//! it again. The state has no field for that number, because 0.1.2 must compute the same state from the same
-//! commands. Instead, a worker adds three marks to the children of a job before it reports a postponement,
-//! and this module reads the round from them. No change of the state depends on the result.
+//! it again. The stored state has no field for that number, and all replicas must compute the same state from
+//! the same commands, also during a rolling upgrade. Instead, a worker adds three marks to the children of a
+//! job before it reports a postponement, and this module reads the round from them. No change of the state
+//! depends on the result.
 
 use super::Queues;
 use super::job::Job;

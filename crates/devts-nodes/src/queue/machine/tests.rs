@@ -476,7 +476,7 @@ fn stored_commands_replay_to_the_stored_state() {
         let commands: Vec<Command> =
             Codec::Cbor.decode(&std::fs::read(path("commands.cbor")).unwrap()).unwrap();
         assert_eq!(commands.into_iter().map(|command| command.0).collect::<Vec<_>>(), history);
-        // Equal bytes show that a state without the later fields is still the one that 0.1.0 computes.
+        // Equal bytes show that a state without the later fields is still the one that 0.1.0 has stored.
         assert_eq!(to_cbor(&queue.queues).unwrap(), std::fs::read(path("state.cbor")).unwrap());
     }
 }

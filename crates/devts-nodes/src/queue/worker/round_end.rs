@@ -1,7 +1,7 @@
 //! Ends the [round](crate::queue::machine::round) of a job that is about to be postponed.
 //!
-//! The only command that adds marks is the push of a job, and a new command would prevent a rollback to
-//! 0.1.2. So the worker pushes a placeholder job with these marks, and deletes it at once.
+//! The only command that adds marks is the push of a job. So the worker pushes a placeholder job with the
+//! marks that end a round, and deletes it at once.
 
 use super::context::Context;
 use crate::queue::machine::command::{

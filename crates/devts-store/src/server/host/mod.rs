@@ -1,5 +1,6 @@
-//! `Host`: what applies the committed commands. No other part of the server knows whether the state machine
-//! is in memory or on disk. Below the server, only [`DecodedMachine::load`] does, because the formats differ.
+//! `Host`: what applies the committed commands. It hides from most of the server whether the state machine is
+//! in memory or on disk. The code for disk machines gets their worker from [`Host::worker`]. Below the
+//! server, [`DecodedMachine::load`] also distinguishes the two, because the formats differ.
 //!
 //! A machine in memory applies each command in the turn that commits it, and its state is part of the map. A
 //! [disk machine](super::disk_machine) follows on another thread, and its state travels as an *image* next to

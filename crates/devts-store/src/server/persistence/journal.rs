@@ -1,4 +1,4 @@
-//! Appends the replica's records to the write-ahead log as group commits.
+//! Appends the replica's records to the journal as group commits.
 
 use super::limits::Limits;
 use super::polled::Polled;

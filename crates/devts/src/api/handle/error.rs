@@ -59,8 +59,7 @@ pub enum StopError {
     /// [`PeerEvent::DuplicateId`](crate::membership::PeerEvent::DuplicateId).
     ///
     /// Normally a new process waits until the old one has exited. This error occurs if two clusters have
-    /// merged, if the two processes cannot reach each other, or if the newer process runs a build of devts
-    /// before 0.1.0.
+    /// merged, or if the two processes cannot reach each other.
     DuplicateId {
         /// The address of the newer process.
         address: SocketAddr,

@@ -209,7 +209,7 @@ fn forgotten_origin_keeps_its_types_if_it_returns_or_has_stored_events() {
     assert_eq!(found.tracked_types(), [(one, vec![entry()]), (other, vec![entry()])].into());
 }
 
-/// 0.1.2 passes this test too, so it can open a journal with the bytes of a time record.
+/// A time record is stored as an empty range of reactions, which must not hide any event from the replay.
 #[test]
 fn time_record_changes_no_replayed_event() {
     let me = life(1, 1);

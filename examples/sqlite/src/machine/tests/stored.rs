@@ -1,4 +1,4 @@
-//! Commands of the first revision, which the Raft logs and the nodes of 0.1.2 have. A replica that replays
+//! Commands of the first revision, which the Raft logs of 0.1.2 contain. A replica that replays
 //! one must reach the same state as the replicas that have already applied it, also if it failed there.
 
 use super::imports::{ANALYZED, DATED};

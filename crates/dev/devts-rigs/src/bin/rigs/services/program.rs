@@ -29,7 +29,7 @@ pub(crate) const INTERVAL: Duration = Duration::from_millis(250);
 const TOPIC: &str = "ticks";
 const ROOM: &str = "instances";
 
-/// Runs an instance. `extend` adds the parts that only the new version of the service has.
+/// Runs an instance. `extend` adds the services that only the new version of the program has.
 pub(crate) fn run(
     builder: ServicesBuilder,
     extend: impl AsyncFnOnce(&Process, &Services) -> Result,
