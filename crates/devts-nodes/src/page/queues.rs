@@ -93,7 +93,7 @@ async fn remove(
 
 /// The name is a query parameter, because browsers normalize `.` and `..` in a path.
 fn queue(address: &Uri) -> Result<String, HttpError> {
-    let name = request::parameter(address, "queue");
+    let name = request::parameter(address, "queue").and_then(|name| String::from_utf8(name).ok());
     name.ok_or_else(|| {
         HttpError(StatusCode::BAD_REQUEST, "the parameter `queue` is missing or not UTF-8".into())
     })

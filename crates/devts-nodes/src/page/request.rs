@@ -32,8 +32,9 @@ pub(super) fn header_text<'a>(request: &'a Request, name: &str) -> Option<&'a st
 }
 
 /// Returns the decoded value of a query parameter.
-pub(super) fn parameter(address: &Uri, name: &str) -> Option<String> {
-    let mut parameters = form_urlencoded::parse(address.query()?.as_bytes());
-    parameters.find(|(known, _)| known == name).map(|(_, value)| value.into_owned())
+pub(super) fn parameter(address: &Uri, name: &str) -> Option<Vec<u8>> {
+    let mut parts = address.query()?.split('&').filter_map(|part| part.split_once('='));
+    let (_, value) = parts.find(|(known, _)| *known == name)?;
+    Some(percent_decode_str(&value.replace('+', " ")).collect())
 }
 

@@ -3,7 +3,7 @@
 use super::request::{header_text, loopback_host, parameter};
 use axum::extract::Request;
 use axum::http::{HeaderValue, header};
-use devts_store::__private::hash::hash_bytes;
+use devts_store::internal::hash::hash_bytes;
 use std::fmt::{self, Write};
 
 /// The name prefix of the cookie. A hash of the token is appended, because browsers send a host's cookies to
@@ -45,7 +45,7 @@ impl Token {
     }
 
     fn is_in_query(&self, request: &Request) -> bool {
-        parameter(request.uri(), "token").is_some_and(|provided| self.matches(&hex(provided.as_bytes())))
+        parameter(request.uri(), "token").is_some_and(|provided| self.matches(&hex(&provided)))
     }
 
     /// Returns the `Set-Cookie` headers for a request that has this token. `SameSite=Lax` keeps the cookie

@@ -64,7 +64,7 @@ pub async fn forward_changes<T>(
         let reason = until_unfit(&node, other_problem).await;
         let text = format!("this `{}` node ends its remote watches, because {reason}", node.kind());
         #[expect(clippy::disallowed_methods, reason = "the node may be a `Kv`, and the line names its kind")]
-        devts::toolkit::warn_throttled(&node, "watches", escape_controls(&text));
+        devts::toolkit::warn_throttled(&node, LOG_TARGET, "watches", escape_controls(&text));
     };
     // The watcher never sends, so `recv` only detects the close.
     select(pin!(forward), select(pin!(channel.recv()), pin!(supervise))).await;
