@@ -5,7 +5,7 @@ use crate::failure::Failure;
 use crate::kinds;
 use crate::output::{json, line, note, one_line};
 use devts::settings::ToSeeds;
-use devts_nodes::creation::{self, Initialized};
+use devts_nodes::__private::creation::{self, Initialized};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs};

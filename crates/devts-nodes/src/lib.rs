@@ -119,8 +119,7 @@
 
 pub mod backup;
 mod format;
-#[doc(hidden)]
-pub mod creation;
+mod creation;
 mod hub;
 mod hub_handle;
 mod kv;
@@ -164,3 +163,13 @@ pub use kv::version::Version;
 pub use kv::writing::{Writing, WritingIf};
 pub use limits::{KEY_MAX, Limits, VALUE_MAX, WriteError};
 pub use services::{Services, ServicesBuilder};
+
+/// What the `devts` command needs beyond the public API. These items may change in any release.
+#[doc(hidden)]
+pub mod __private {
+    pub use crate::queue::machine::command::{Command, Reply};
+
+    pub mod creation {
+        pub use crate::creation::*;
+    }
+}

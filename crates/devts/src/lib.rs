@@ -226,7 +226,9 @@ pub use api::macros::{Event, node, on};
 pub use api::node::Node;
 pub use config::Config;
 pub use devts_proto::NodeId;
-pub use diagnostics::{remote, stats, why};
+#[doc(hidden)]
+pub use diagnostics::remote;
+pub use diagnostics::{stats, why};
 pub use error::{Error, Result};
 pub use members::member::Member;
 pub use message::bytes::Bytes;

@@ -144,7 +144,7 @@ mod header;
 mod idempotency;
 mod limits;
 mod logging;
-mod machine;
+pub(crate) mod machine;
 mod parent;
 mod push;
 mod remote;
@@ -163,8 +163,6 @@ pub use error::QueueError;
 pub use handle::QueuesHandle;
 pub use idempotency::IdempotencyKey;
 pub use machine::Queues;
-#[doc(hidden)]
-pub use machine::command::{Command, Reply};
 pub use push::bulk::{PushAll, PushAllError, PushedAll};
 pub use push::single::{Push, Pushed};
 pub use remote::RemoteQueues;

@@ -99,6 +99,6 @@ fn queue_imports_only_the_public_api_of_the_store() {
     ];
     for source in sources(&[]).iter().filter(|source| source.module[0] == "queue") {
         let is_helper = |import: &str| helpers.iter().any(|helper| import.starts_with(helper));
-        assert!(source.code.split("::internal::").skip(1).all(is_helper), "{:?}", source.module);
+        assert!(source.code.split("::__private::").skip(1).all(is_helper), "{:?}", source.module);
     }
 }

@@ -72,6 +72,7 @@ mod tests {
             (StoreError::NoMajority, "the store has no quorum [code: not-applied]"),
             (StoreError::Unknown, "the response was lost [code: indeterminate]"),
             (StoreError::StorageFull, "a disk of the store is full [code: not-applied]"),
+            (StoreError::Full, "the store is full [code: not-applied]"),
             (StoreError::Busy, "the store is overloaded [code: not-applied]"),
             (StoreError::Stopped, "the store's node has stopped [code: indeterminate]"),
             (STOPPING, "the store's node is stopping [code: not-applied]"),
@@ -92,7 +93,7 @@ mod tests {
     fn other_errors_are_not_mistaken_for_frozen_ones() {
         let unresponsive = StoreError::Unresponsive { node: NodeId::new(255).unwrap() };
         let quoting = StoreError::Panicked { message: encode(&StoreError::Busy).to_string() };
-        for error in [StoreError::Full, StoreError::LeaseLost, StoreError::InTurn, unresponsive, quoting] {
+        for error in [StoreError::LeaseLost, StoreError::InTurn, unresponsive, quoting] {
             assert_eq!(decode(&encode(&error).to_string()), None, "{error}");
         }
     }

@@ -59,7 +59,7 @@ impl ServedState {
         // next compaction reports the reason.
         if let Ok(Compacted { base, is_reproduced, .. }) = compared {
             if !is_reproduced {
-                warn_throttled(node, "replay", not_reproduced(machine_type, index));
+                warn_throttled(node, "not reproduced", not_reproduced(machine_type, index));
             }
             encoded.replace_base(base);
         }

@@ -328,6 +328,7 @@ impl Cluster {
     /// node founded the cluster.
     ///
     /// That member's advertised address can differ from the seed address, for example behind a tunnel.
+    #[doc(hidden)]
     pub fn joined_through(&self) -> Option<NodeId> {
         self.core.joining.joined_through.get().copied()
     }
@@ -374,18 +375,21 @@ impl Cluster {
     /// This is `true` if the cluster has been created and has never had data of this node's kind, or if
     /// that has been requested. [`Builder::bootstrap`](crate::Builder::bootstrap) has the rules. The result
     /// can change while the node runs.
+    #[doc(hidden)]
     pub fn may_bootstrap(&self) -> bool {
         self.core.may_found()
     }
 
     /// Returns whether this node may become a voter of its store. This is `true` unless
     /// [`Builder::vote`](crate::Builder::vote) or `DEVTS_VOTE=never` forbids it.
+    #[doc(hidden)]
     pub fn may_vote(&self) -> bool {
         self.core.joining.settings.may_vote
     }
 
     /// Returns the ids of the commands that are listed in
     /// [`Builder::skip_commands`](crate::Builder::skip_commands) or `DEVTS_SKIP`.
+    #[doc(hidden)]
     pub fn skipped_commands(&self) -> &[u64] {
         &self.core.joining.settings.skip
     }

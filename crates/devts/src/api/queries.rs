@@ -33,6 +33,7 @@ impl Cluster {
     ///
     /// Fails for the same reasons as [`Cluster::request`]. `NoHandler` means that the member runs a release
     /// of devts that does not support this query, and `Busy` that it is receiving too many queries.
+    #[doc(hidden)]
     pub async fn nodes_of(&self, member: NodeId) -> Result<Vec<KnownNode>, RequestError> {
         self.query(member, Topic::Nodes, NodesQuery {}).await
     }
@@ -43,6 +44,7 @@ impl Cluster {
     /// # Errors
     ///
     /// See [`Cluster::nodes_of`].
+    #[doc(hidden)]
     pub async fn why_from(&self, member: NodeId, node: NodeId) -> Result<WhyFrom, RequestError> {
         self.query(member, Topic::Why, WhyQuery { node }).await
     }
@@ -53,6 +55,7 @@ impl Cluster {
     /// # Errors
     ///
     /// See [`Cluster::nodes_of`].
+    #[doc(hidden)]
     pub async fn stats_of(&self, member: NodeId) -> Result<StatsFrom, RequestError> {
         self.query(member, Topic::Stats, StatsQuery {}).await
     }
@@ -62,6 +65,7 @@ impl Cluster {
     /// # Errors
     ///
     /// See [`Cluster::nodes_of`].
+    #[doc(hidden)]
     pub async fn events_of(&self, member: NodeId) -> Result<Vec<HandledEvent>, RequestError> {
         self.query(member, Topic::Events, EventsQuery {}).await
     }

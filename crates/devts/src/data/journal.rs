@@ -98,6 +98,7 @@ impl Journal {
     ///
     /// # Errors
     /// Fails like [`open`](Journal::open), or with the error of `read`.
+    #[doc(hidden)]
     pub fn open_with<T>(
         disk: Arc<dyn Disk>,
         owner: &Owner,
@@ -194,12 +195,14 @@ impl Journal {
     ///
     /// # Errors
     /// Fails if the request cannot be persisted. It may take effect nevertheless.
+    #[doc(hidden)]
     pub fn set_aside(&self) -> io::Result<()> {
         set_aside::request(&*self.disk, self.header.identity.disk, self.is_used)
     }
 
     /// Logs a warning if the journal is new although its directory was not empty. Call it when a node starts
     /// without data.
+    #[doc(hidden)]
     pub fn warn_of_leftovers(&self, directory: &Path) {
         const LISTED: usize = 5;
         if self.leftovers.is_empty() {
@@ -295,6 +298,7 @@ impl Journal {
 
     /// Sets how much disk space to reserve for commits on a full disk.
     /// [`fill_reserve`](Journal::fill_reserve) allocates it.
+    #[doc(hidden)]
     pub fn set_reserve(&mut self, bytes: u64) {
         self.reserve.set_len(bytes);
     }
@@ -303,16 +307,19 @@ impl Journal {
     ///
     /// # Errors
     /// Fails if the disk is too [full](devts_rt::is_full) to hold the reserve.
+    #[doc(hidden)]
     pub fn fill_reserve(&mut self) -> io::Result<()> {
         self.reserve.fill()
     }
 
     /// Returns whether the reserve is missing, because a commit has used it or it has not been allocated yet.
+    #[doc(hidden)]
     pub fn is_low(&self) -> bool {
         self.reserve.is_low()
     }
 
     /// Returns whether an I/O error has made the journal unusable until it is reopened.
+    #[doc(hidden)]
     pub fn is_failed(&self) -> bool {
         self.failed.is_some()
     }

@@ -4,7 +4,7 @@
 //! commands may change it. It is omitted while it has its default, so that a job takes no more space and the
 //! state stays readable for a rollback. `tests.rs` has the samples that every release must read.
 
-pub(super) mod command;
+pub(crate) mod command;
 mod gauges;
 pub(super) mod inspect;
 pub(super) mod job;

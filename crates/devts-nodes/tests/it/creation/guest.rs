@@ -6,7 +6,7 @@ use devts::{NodeHandle, Result};
 use devts_fixtures::SECOND;
 use devts_fixtures::nodes::Operator;
 use devts_nodes::backup::Backups;
-use devts_nodes::creation::{Init, Initialized};
+use devts_nodes::__private::creation::{Init, Initialized};
 
 pub(super) struct Guest {
     host: Host,

@@ -27,7 +27,7 @@ use devts_fixtures::load::Outcome;
 use devts_fixtures::store::ledger::{COSTLY, Hook, Ledger};
 use devts_fixtures::store::workload::outcome;
 use devts_fixtures::{SECOND, gauge};
-use devts_nodes::creation::Init;
+use devts_nodes::__private::creation::Init;
 use devts_store::{OnDisk, Store, StoreError, StoreHandle};
 use futures_util::future::try_join_all;
 use std::sync::Arc;
