@@ -15,7 +15,7 @@ from typing import Any
 HERE = pathlib.Path(__file__).resolve().parent
 sys.dont_write_bytecode = True
 sys.path.append(str(HERE.parent))
-from readme import PROGRAMS, ROOT, readme_programs
+from support.readme import PROGRAMS, ROOT, readme_programs
 
 LIBRARIES = {"axum", "devts", "devts_nodes", "devts_smol", "devts_store", "env_logger", "serde", "tokio", "tower_sessions"}
 BINARIES = {"devts", "devts-failover"}

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 sys.dont_write_bytecode = True
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 from program import CLOSE, CTRL_BREAK, CTRL_C, SHUTDOWN, Program, run
-from readme import PROGRAMS
+from support.readme import PROGRAMS
 
 
 def check_readme(directory: pathlib.Path, target: str) -> None:

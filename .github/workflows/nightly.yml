@@ -136,4 +136,4 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup update --no-self-update stable
-      - run: python3 .ci/mutate.py --shard ${{ matrix.shard }} ${{ strategy.job-total }}
+      - run: python3 .ci/mutations/mutate.py --shard ${{ matrix.shard }} ${{ strategy.job-total }}

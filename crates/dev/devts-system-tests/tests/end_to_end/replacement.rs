@@ -10,7 +10,7 @@ use std::thread::{scope, sleep};
 use std::time::Duration;
 
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
-/// The variable with the path of `three` as the release in `.ci/last-release` builds it.
+/// The variable with the path of `three` as the release in `.ci/support/last-release` builds it.
 const RELEASED: &str = "THREE_RELEASED";
 
 /// Returns the response if it has the status 200.

@@ -132,7 +132,7 @@ fn a_client_for_rqlite_works_with_sqlite() {
         command
     };
     if !run(&mut python("import rqdb")).is_ok_and(|output| output.status.success()) {
-        return report("SKIPPED: a client for rqlite: there is no rqdb, which .ci/install installs");
+        return report("SKIPPED: a client for rqlite: there is no rqdb, which .ci/support/install installs");
     }
     let cluster = Cluster::running();
     let addresses = cluster.clients.map(|client| format!("127.0.0.1:{}", client.0));

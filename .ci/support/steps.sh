@@ -1,7 +1,7 @@
 # Sourced by the scripts of `.ci`: runs named steps, continues after a failure, and summarizes them at the end.
 
 export CARGO_TERM_COLOR=never CARGO_INCREMENTAL=0 PYTHONUNBUFFERED=1
-export RUSTC_WORKSPACE_WRAPPER=$PWD/.ci/optimise
+export RUSTC_WORKSPACE_WRAPPER=$PWD/.ci/support/optimise
 target=${CARGO_TARGET_DIR:-target}
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT

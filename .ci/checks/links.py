@@ -6,8 +6,8 @@ import re
 import subprocess
 import sys
 
-root = pathlib.Path(__file__).resolve().parent.parent
-promises = ".ci/promises.md"
+root = pathlib.Path(__file__).resolve().parents[2]
+promises = "docs/internals/promises.md"
 
 
 def files(pattern):

@@ -1,14 +1,14 @@
 #!/usr/bin/env python3
 """Plants mistakes in devts, one at a time. Each must make a random run (`rigs soak`, 300 random seeds) or its named test fail.
 
-    .ci/mutate.py                 all mistakes, after the unchanged code, which must pass
-    .ci/mutate.py --only NAME     mistakes with this part in their name
-    .ci/mutate.py --shard 2 16    the second of 16 equal shares of the mistakes
-    .ci/mutate.py --rest          mistakes that no run on this machine has found yet
-    .ci/mutate.py --open          mistakes that no test is known to find
-    .ci/mutate.py --list          names only
-    .ci/mutate.py --check         builds nothing: does each mistake still fit the code, and does its test exist?
-    .ci/mutate.py --write         builds nothing: updates the tables of .ci/MUTATIONS.md
+    .ci/mutations/mutate.py                 all mistakes, after the unchanged code, which must pass
+    .ci/mutations/mutate.py --only NAME     mistakes with this part in their name
+    .ci/mutations/mutate.py --shard 2 16    the second of 16 equal shares of the mistakes
+    .ci/mutations/mutate.py --rest          mistakes that no run on this machine has found yet
+    .ci/mutations/mutate.py --open          mistakes that no test is known to find
+    .ci/mutations/mutate.py --list          names only
+    .ci/mutations/mutate.py --check         builds nothing: does each mistake still fit the code, and does its test exist?
+    .ci/mutations/mutate.py --write         builds nothing: updates the tables of .ci/mutations/README.md
 
 The script works on a copy of the last commit in target/mutants and never touches the working tree. It builds without debug assertions,
 so a mistake is found by its effect. Results are kept in target/mutants/results.jsonl."""
@@ -27,10 +27,10 @@ import time
 sys.dont_write_bytecode = True
 from mutations import MUTATIONS, OPEN, TESTED
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
+ROOT = pathlib.Path(__file__).resolve().parents[2]
 PLACE = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "mutants"
 TREE, TARGET, RESULTS = PLACE / "tree", PLACE / "target", PLACE / "results.jsonl"
-PAGE = ROOT / ".ci/MUTATIONS.md"
+PAGE = ROOT / ".ci/mutations/README.md"
 SEEDS, PATIENCE = 300, 20 * 60
 # Quick to build; what runs is the same code.
 BUILD = {"CARGO_TARGET_DIR": str(TARGET), "CARGO_PROFILE_RELEASE_LTO": "off", "CARGO_PROFILE_RELEASE_CODEGEN_UNITS": "16",
@@ -144,24 +144,10 @@ def row(mutation, *cells):
     return " | ".join([f"| `{name}`", f"{effect} (`{where}`)", *cells]) + " |"
 
 
-def cell(text):
-    text = text if len(text) <= 180 else text[:180].rsplit(" ", 1)[0] + " ..."
-    return text.replace("|", "\\|").replace("<", "&lt;")
-
-
-def results(page):
-    """The last two cells of each row of the first table: what earlier runs have found."""
-    rows = (line.removeprefix("| ").removesuffix(" |").split(" | ") for line in page.splitlines() if line.startswith("| `"))
-    return {cells[0].strip("`"): cells[2:] for cells in rows if len(cells) == 4}
-
-
-def updated(page, found):
-    """The page with a row for each mistake. `found`: results that are newer than those of the page."""
-    before = results(page)
-    random, tests = ["| mistake | effect | random seed | report |", "|---|---|---|---|"], ["| mistake | effect | test |", "|---|---|---|"]
-    for mutation in MUTATIONS:
-        latest = found.get(key(mutation))
-        random.append(row(mutation, *(map(cell, latest) if latest else before.get(mutation[0], ("", "")))))
+def updated(page):
+    """The page with a row for each mistake."""
+    random = ["| mistake | effect |", "|---|---|", *map(row, MUTATIONS)]
+    tests = ["| mistake | effect | test |", "|---|---|---|"]
     tests += [row(mutation, f"`{mutation[5].split()[-1]}`") for mutation in TESTED]
     for name, lines in (("random runs", random), ("tests", tests)):
         begin, end = f"<!-- {name}: begin -->\n", f"<!-- {name}: end -->"
@@ -195,8 +181,8 @@ def check(root):
         if not any(re.search(rf"fn {name}[(<]", file.read_text()) for file in (root / directory).rglob("*.rs")):
             problems.append(f"{mutation[0]}: there is no test {name} in {directory}")
     page = (root / PAGE.relative_to(ROOT)).read_text()
-    if updated(page, {}) != page:
-        problems.append(f"{PAGE.relative_to(ROOT)} is outdated: run .ci/mutate.py --write")
+    if updated(page) != page:
+        problems.append(f"{PAGE.relative_to(ROOT)} is outdated: run .ci/mutations/mutate.py --write")
     return "\n".join(problems) or None
 
 
@@ -228,7 +214,7 @@ def main():
     if options.check:
         return check(ROOT)
     if options.write:
-        PAGE.write_text(updated(PAGE.read_text(), kept()))
+        PAGE.write_text(updated(PAGE.read_text()))
         return None
     found = kept() if options.rest else {}
     number, count = options.shard

@@ -9,7 +9,7 @@ import subprocess
 import sys
 import threading
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
+ROOT = pathlib.Path(__file__).resolve().parents[2]
 LAST_BUILD = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "test-binaries.json"
 
 

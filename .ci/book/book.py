@@ -10,7 +10,7 @@ import re
 import sys
 from typing import Any
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
+ROOT = pathlib.Path(__file__).resolve().parents[2]
 # A code block is matched too, so that the links in it stay as they are.
 LINK = re.compile(r"```.*?```|\[([^\[\]]+)\]\((\.\./[^)\s]+|README\.md[^)\s]*)\)", re.S)
 
