@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 sys.dont_write_bytecode = True
-sys.path.append(str(ROOT / "examples/checks"))
+sys.path.append(str(ROOT / "examples/support"))
 from processes import Server, free_address, wait_until
 
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")

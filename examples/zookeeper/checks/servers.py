@@ -6,7 +6,7 @@ import subprocess
 import sys
 from typing import TypeVar
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "checks"))
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "support"))
 from processes import Server, free_address, wait_until
 
 EXAMPLE = pathlib.Path(__file__).resolve().parent.parent
