@@ -157,8 +157,7 @@ impl<M: Machine> Schedule<M> {
     /// its next `.await` if the lease is lost.
     ///
     /// After a run has failed, the holder gives up the lease, so a retry or the next run can start on another
-    /// node. The former holder competes again after an exponential backoff of 1 s to 1 minute. To return an
-    /// `anyhow` error from `work`, convert it with [`devts::Error::from_boxed`].
+    /// node. The former holder competes again after an exponential backoff of 1 s to 1 minute.
     ///
     /// Schedules on one lease that are due in the same second run one after the other.
     ///
