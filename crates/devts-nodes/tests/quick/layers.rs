@@ -95,7 +95,7 @@ fn queue_imports_only_the_public_api_of_the_store() {
         "network::scale_timeout;",
         "sync::",
         "urgent;",
-        "{Effect, MachineCallError, call_machine};",
+        "{Effect, call_machine};",
     ];
     for source in sources(&[]).iter().filter(|source| source.module[0] == "queue") {
         let is_helper = |import: &str| helpers.iter().any(|helper| import.starts_with(helper));
