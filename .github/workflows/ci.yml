@@ -11,15 +11,10 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the last release is in the history
-      # Any other compiler would skip the instruction counts and the expected compiler errors.
-      - name: install the Rust version of the instruction counts
-        run: |
-          version=$(awk '$1 == "rustc" { print $2 }' crates/dev/devts-instructions/src/kept.md)
-          rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
-          echo "RUSTUP_TOOLCHAIN=$version" >> "$GITHUB_ENV"
+      - uses: ./.github/actions/pinned-rust
       - run: bash .ci/run
       - run: bash .ci/full
   readme:
@@ -30,7 +25,7 @@ jobs:
       matrix:
         runner: [macos-latest, windows-latest, ubuntu-24.04-arm]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: rustup update --no-self-update stable
       - run: cargo run -p devts-failover -- --once
       - run: cargo test-quick
@@ -38,6 +33,6 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: cargo install --locked mdbook --version '^0.5'
       - run: mdbook build

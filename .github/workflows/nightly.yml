@@ -15,18 +15,18 @@ jobs:
       matrix:
         part: [raft, store, bystanders, nodes, soak, services, deployments, leadership, shards, etcd, zookeeper, packages]
     steps:
-      - uses: actions/checkout@v4
-      - run: rustup update --no-self-update stable
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/checkout@v7
+      - uses: ./.github/actions/pinned-rust
+      - uses: mamba-org/setup-micromamba@v3
         if: matrix.part == 'etcd'
       - run: .ci/release --times 10 ${{ matrix.part }}
   platforms:
     runs-on: ubuntu-latest
     timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v4
-      - run: rustup update --no-self-update stable
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/checkout@v7
+      - uses: ./.github/actions/pinned-rust
+      - uses: mamba-org/setup-micromamba@v3
       - run: .ci/platforms
   soak:
     runs-on: ubuntu-latest
@@ -36,7 +36,7 @@ jobs:
       matrix:
         arguments: ["10000", "20 large"]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: rustup update --no-self-update stable
       - name: ten thousand seeds of 5 to 20 nodes, and twenty of 64 nodes
         run: cargo run --release -p devts-rigs -- soak ${{ matrix.arguments }}
@@ -53,7 +53,7 @@ jobs:
           - --package devts-store
           - --exclude=devts{,-nodes,-proto,-store}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: rustup update --no-self-update stable
       - name: the tests on a busy machine, and on one core
         run: .ci/busy 5 ${{ matrix.tests }}
@@ -61,7 +61,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: rustup update --no-self-update stable
       - name: nine processes, killed at random moments for five minutes
         run: cargo run --release -p devts-rigs -- killed 5m
@@ -69,7 +69,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
       - run: rustup update --no-self-update stable
@@ -79,7 +79,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: rustup update --no-self-update stable
       - name: the rules of membership in every order, three and four nodes
         run: cargo test --release -p devts-proto --test model -- --ignored --nocapture
@@ -87,7 +87,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: rustup toolchain install nightly --profile minimal
       - run: cargo install --locked cargo-fuzz
       - name: each target for two minutes
@@ -95,7 +95,7 @@ jobs:
           for target in $(cargo +nightly fuzz list --fuzz-dir crates/dev/fuzz); do
             cargo +nightly fuzz run --fuzz-dir crates/dev/fuzz -s none "$target" -- -max_total_time=120 -timeout=25
           done
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: inputs
@@ -104,7 +104,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: rustup update --no-self-update stable
       - run: cargo install --locked cargo-deny
       - name: licences and sources
@@ -117,7 +117,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: rustup update --no-self-update stable
       - name: the manifests against the schema of Kubernetes
         run: pipx run kubernetes-validate --strict examples/deploy/kubernetes.yaml
@@ -134,6 +134,6 @@ jobs:
       matrix:
         shard: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: rustup update --no-self-update stable
       - run: python3 .ci/mutations/mutate.py --shard ${{ matrix.shard }} ${{ strategy.job-total }}

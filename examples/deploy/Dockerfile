@@ -3,7 +3,7 @@
 #   docker build -f examples/deploy/Dockerfile -t store:1 .
 #
 # For your own project, replace the packages and paths in `RUN`.
-FROM rust:1.100-slim-bookworm AS build
+FROM rust:1.100-slim-trixie AS build
 WORKDIR /source
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/source/target \
@@ -12,7 +12,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
     && cargo build --release --locked -p devts-cli \
     && cp target/release/devts /devts
 
-FROM debian:bookworm-slim
+FROM debian:trixie-slim
 COPY --from=build /store /usr/local/bin/store
 # An operator runs `devts init` in a container, whose environment has the key and the cluster name.
 COPY --from=build /devts /usr/local/bin/devts
