@@ -26,7 +26,7 @@ fn wait_for_outdated(browser: &Browser, ids: &str) {
 fn open_healthy_page(browser: &Browser, house: &House) {
     browser.open(&format!("http://127.0.0.1:{}/cluster?token={PAGE_TOKEN}", house.http_ports[0]));
     browser.wait_for_text("#raft", "is healthy");
-    browser.wait_for_text("#rates", "events");
+    browser.wait_for_text("#rates", "max");
     browser.wait_for_text("#queues", "No job");
     browser.wait_for_text("#streams", "No message");
     browser.run("document.querySelector('.node').dispatchEvent(new Event('click'))");

@@ -171,7 +171,7 @@ fn edit_on_the_live_page_is_kept_until_it_is_saved() {
     browser.open(&site.url());
     browser.wait(
         TIMEOUT,
-        "document.querySelector('tr[data-key=drink] input') && !document.querySelector('#rates').hidden",
+        "document.querySelector('tr[data-key=drink] input') && /max/.test(document.querySelector('#rates').textContent)",
     );
 
     site.process.signal("STOP");

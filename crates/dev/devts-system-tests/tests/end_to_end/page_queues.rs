@@ -42,7 +42,6 @@ fn dead_letters_are_shown_retried_and_deleted_on_a_phone() {
     browser.open(&serve(&runtime, Page::new(&node).queues(queues)));
     wait_for_counts(&browser, 0, 4);
     runtime.block_on(workers.stop());
-    browser.wait_for_text("#rates", "events"); // this section appears last, and moves the ones below it
 
     click(&browser, "[aria-expanded]");
     browser.wait_for_text("#queues .error", ERROR);

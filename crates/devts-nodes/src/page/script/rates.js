@@ -25,15 +25,21 @@ function onTick(tick) {
 }
 
 function plot(values) {
-  $("#rates").hidden = false;
-  $("#plots").replaceChildren(...series.map(({ name, unit, points }, at) => {
+  series.forEach(({ points }, at) => {
     points.push(Math.max(0, values[at]));
     if (points.length > 120) points.shift();
+  });
+  showRates();
+}
+
+/** Also draws the plots without points, so that the first rates do not move the sections below them. */
+function showRates() {
+  const number = (value) => (value === undefined ? "–" : Math.round(value).toLocaleString());
+  $("#plots").replaceChildren(...series.map(({ name, unit, points }) => {
     const top = Math.max(1, ...points), seconds = Math.max(30, points.length);
     const line = points.map((value, at) => `${(at * 120) / seconds},${39 - (38 * value) / top}`).join(" ");
-    const number = (value) => Math.round(value).toLocaleString();
-    return make("div", {}, make("b", {}, `${number(values[at])} ${unit}`), make("span", {}, name),
+    return make("div", {}, make("b", {}, `${number(points.at(-1))} ${unit}`), make("span", {}, name),
       make("svg", { viewBox: "0 0 120 40", preserveAspectRatio: "none", height: 40, "aria-hidden": true }, make("polyline", { points: line })),
-      make("span", {}, `max ${number(Math.max(...points))} in ${points.length} s`));
+      make("span", {}, points.length ? `max ${number(Math.max(...points))} in ${points.length} s` : "measuring"));
   }));
 }

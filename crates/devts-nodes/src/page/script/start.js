@@ -5,6 +5,7 @@ const liveFreshness = new Freshness("#graph, #node, #changes, #rates, #raft", ()
   showHeadline();
   showStores();
 });
+showRates();
 const mapFreshness = new Freshness("#store");
 const handlers = { members: onMembers, change: onChange, tick: onTick, store: onStore, entries: onEntries };
 let lastEventId = "";
