@@ -6,6 +6,7 @@ use axum::http::header::{ORIGIN, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use devts_nodes::store::StoreError;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,7 +36,11 @@ impl IntoResponse for HttpError {
             HttpError::Unavailable(error) => {
                 // The details are for operators, and not for clients.
                 log::warn!("a request failed: {error}");
-                (StatusCode::SERVICE_UNAVAILABLE, "This is unavailable at the moment.").into_response()
+                let text = match error.downcast_ref() {
+                    Some(StoreError::NoMajority | StoreError::Unknown) => "Too few instances have responded.",
+                    _ => "This is unavailable at the moment.",
+                };
+                (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
             }
         }
     }
