@@ -70,11 +70,7 @@ pub(crate) async fn follow(
 }
 
 /// Returns the change to print for an event, if any.
-async fn receive(
-    guest: &Guest,
-    event: MembershipEvent,
-    lines: &Lines,
-) -> Result<Option<Change>, Failure> {
+async fn receive(guest: &Guest, event: MembershipEvent, lines: &Lines) -> Result<Option<Change>, Failure> {
     match event {
         MembershipEvent::Changed { event, .. } if event.id() != guest.id() => Change::of(guest, &event).await,
         MembershipEvent::Lagged(_) => {

@@ -8,8 +8,10 @@ use crate::nodes::Nodes;
 use crate::output::{BAD, BOLD, WARNING, format_duration, json, line, note, one_line};
 use crate::table::{Cell, table};
 use devts_nodes::Stamp;
-use devts_nodes::store::{CurrentRun, LeaseInfo, Leases as LeaseList, RunOutcome, RunRecord, Runs, StoreError};
 use devts_nodes::store::__private::leases_of;
+use devts_nodes::store::{
+    CurrentRun, LeaseInfo, Leases as LeaseList, RunOutcome, RunRecord, Runs, StoreError,
+};
 use serde::Serialize;
 use std::time::Duration;
 

@@ -6,8 +6,8 @@ use crate::output::{json, line, one_line};
 use devts::errors::RequestError;
 use devts::remote::KnownNode;
 use devts::settings::ToSeeds;
-use devts_nodes::store::Store;
 use devts_nodes::store::__private::LeadRequest;
+use devts_nodes::store::Store;
 use serde_json::json;
 use std::time::Duration;
 

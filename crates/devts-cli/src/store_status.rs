@@ -9,8 +9,8 @@ use crate::terminal;
 use devts::__private::founding;
 use devts::Member;
 use devts::remote::NodeState;
-use devts_nodes::store::Store;
 use devts_nodes::store::__private::{Health, StoreOverview, status_within};
+use devts_nodes::store::Store;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

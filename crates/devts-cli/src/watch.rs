@@ -5,8 +5,8 @@ use crate::changes;
 use crate::failure::Failure;
 use crate::json_value::{JsonValue, to_hex};
 use crate::output::{Lines, one_line};
-use devts::NodeId;
 use devts::__private::handle_by_name;
+use devts::NodeId;
 use devts::codecs::Codec;
 use devts::remote::Names;
 use serde::Serialize;
@@ -83,8 +83,8 @@ impl Watch {
             let event = name.clone();
             let lines = lines.clone();
             handle_by_name(&mut builder, name.clone(), move |from, codec, bytes| {
- lines.print(&Emitted::new(event.clone(), from, codec, bytes));
- });
+                lines.print(&Emitted::new(event.clone(), from, codec, bytes));
+            });
         }
         let follow = async |guest: &Guest| {
             let changes = changes::follow(guest, guest.membership(), &lines, self.nodes || self.access.json);

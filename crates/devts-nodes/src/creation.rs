@@ -3,8 +3,8 @@
 use devts::__private::founding::{self, ClusterId, Holding, IdState, KindState, Surveyed};
 use devts::errors::RequestError;
 use devts::{Cluster, Error, Member, Result};
-use devts_store::Store;
 use devts_store::__private::ChooseImport;
+use devts_store::Store;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -118,8 +118,8 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 pub mod backup;
-mod format;
 mod creation;
+mod format;
 mod hub;
 mod hub_handle;
 mod kv;
@@ -140,11 +140,11 @@ pub mod sessions;
 pub mod streams;
 pub mod topics;
 
-pub use format::redact::redact_key;
 pub use devts::{Feed, FeedItem};
 #[doc(inline)]
 pub use devts_store as store;
 pub use devts_store::{RemoteChanges, Stamp};
+pub use format::redact::redact_key;
 pub use hub::error::HubError;
 pub use hub::node::Hub;
 pub use hub_handle::HubHandle;

@@ -90,7 +90,9 @@ impl StoreError {
     /// Returns whether the call was not applied, and never will be. A new variant counts as indeterminate
     /// until it is listed here.
     pub(crate) fn is_refusal(&self) -> bool {
-        use StoreError::{Busy, Changed, Full, InTurn, Invalid, NoMajority, NotYet, StorageFull, Unresponsive};
+        use StoreError::{
+            Busy, Changed, Full, InTurn, Invalid, NoMajority, NotYet, StorageFull, Unresponsive,
+        };
         matches!(self, NoMajority | StorageFull | Full | Busy | InTurn)
             || matches!(self, Changed { .. } | Invalid { .. } | NotYet { .. } | Unresponsive { .. })
     }

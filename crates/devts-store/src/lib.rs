@@ -83,18 +83,21 @@
 //! machine.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
-#![cfg_attr(not(feature = "cron"), allow(dead_code, reason = "only schedules write the records of their runs"))]
+#![cfg_attr(
+    not(feature = "cron"),
+    allow(dead_code, reason = "only schedules write the records of their runs")
+)]
 
 #[doc(hidden)]
 #[path = "private.rs"]
 pub mod __private;
 mod api;
 mod client;
-mod format;
 #[cfg(feature = "cron")]
 mod cron;
 mod disk_machine;
 mod error;
+mod format;
 #[cfg(test)]
 use devts_fixtures::from_seeds;
 mod id;

@@ -373,39 +373,39 @@ pub mod __private {
     pub use crate::api::returned::{Fallible, Other, Returned};
     pub use crate::api::setting::Setting;
     pub use crate::api::task::is_cancelled;
+    pub use crate::data::record_file::RecordFile;
     pub use crate::diagnostics::stats::histogram::Histogram;
     pub use crate::error::UnusableState;
+    pub use crate::message::backup;
     pub use crate::process::settings::DEFAULT_PORT;
     pub use crate::queues::overload::{Overload, Waiting};
     pub use crate::start::by_name::handle_by_name;
     pub use crate::start::single::wait_for_unlisted_peers;
     pub use crate::sync::erased::ErasedFuture;
-    pub use crate::sync::scope::Scope;
-    pub use crate::toolkit::feed::{are_subscriptions_closed, buffered_weight, clear_buffer};
-    pub use crate::toolkit::requests::is_leaving;
-    pub use crate::toolkit::turns::{
-        as_part_of_turn, as_turn, extend_stop, fsync, name_turn, yield_to_runtime,
-    };
-    pub use crate::message::backup;
     pub use crate::sync::feed::FeedQueue;
     pub use crate::sync::ring::FeedRing;
+    pub use crate::sync::scope::Scope;
     pub use crate::sync::yield_once;
     pub use crate::text::date::format_utc;
     pub use crate::toolkit::detached::poll_detached;
-    pub use devts_codec::encode::read_cbor_seed;
-    pub use devts_codec::encode::write_cbor;
     pub use crate::toolkit::disk::extend_join;
+    pub use crate::toolkit::feed::{are_subscriptions_closed, buffered_weight, clear_buffer};
     pub use crate::toolkit::journal_time::record_time;
     pub use crate::toolkit::journal_time::replayed_time;
     pub use crate::toolkit::journal_time::request_checkpoint;
     pub use crate::toolkit::logging::format_file_size;
     pub use crate::toolkit::logging::format_size;
+    pub use crate::toolkit::requests::is_leaving;
     pub use crate::toolkit::schema::schema_of;
     pub use crate::toolkit::seeds::InvalidSeed;
     pub use crate::toolkit::seeds::validate_seeds;
     pub use crate::toolkit::turns::check_can_wait;
     pub use crate::toolkit::turns::post_turn;
-    pub use crate::data::record_file::RecordFile;
+    pub use crate::toolkit::turns::{
+        as_part_of_turn, as_turn, extend_stop, fsync, name_turn, yield_to_runtime,
+    };
+    pub use devts_codec::encode::read_cbor_seed;
+    pub use devts_codec::encode::write_cbor;
     pub use devts_proto::wire::RequiredCredential;
     pub use serde::{Serialize, de::DeserializeOwned};
 

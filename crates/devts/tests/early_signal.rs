@@ -70,7 +70,7 @@ async fn program(mode: &str) -> Result {
         "calls ctrl_c late" => {
             work_until_signalled().await;
             devts::ctrl_c().await;
- Ok(node.stop().await?)
+            Ok(node.stop().await?)
         }
         "waits in a later join" => {
             println!("{}", process.join(Stuck).await.err().unwrap());

@@ -32,7 +32,7 @@ fn child() -> devts::Result {
         // `ctrl_c` has been polled by the time the parent reads this line.
         let announce = async { println!("\nrunning") };
         futures_util::future::join(stop, announce).await;
- node.stop().await?;
+        node.stop().await?;
         println!("left");
         std::io::stdin().read_line(&mut String::new())?; // blocks until the parent continues
         Ok(())

@@ -120,8 +120,7 @@ fn the_log_has_one_line_for_each_membership_change() {
             until(&runtime, async || first.view().len() == 1).await;
             assert_eq!(logged(&format!("{at_first} member {two} left: ledger {b}")), 1);
             // The kind comes from the peer, so a line break in it must not start a new log line.
-            let with_line_break =
-                devts::join(first.address(), WithLineBreak).runtime(runtime.clone());
+            let with_line_break = devts::join(first.address(), WithLineBreak).runtime(runtime.clone());
             let with_line_break = with_line_break.must_join().await.unwrap();
             until(&runtime, async || first.view().len() == 2).await;
             let third = &with_line_break.id().to_string()[..4];
@@ -448,7 +447,9 @@ fn isolated_node_logs_its_seed_addresses_once_per_hour() {
 struct WithLineBreak;
 
 impl Node for WithLineBreak {
-    fn kind() -> &'static str { "x\nleft y" }
+    fn kind() -> &'static str {
+        "x\nleft y"
+    }
 
     fn events(_: &mut devts::handlers::Events<Self>) {}
 }
@@ -457,7 +458,10 @@ struct Failing;
 
 #[devts::node("failing")]
 impl Node for Failing {
-#[on] fn note(&mut self, Note(number): Note) -> devts::Result { Err(devts::Error::msg(format!("no account {number}"))) }
+    #[on]
+    fn note(&mut self, Note(number): Note) -> devts::Result {
+        Err(devts::Error::msg(format!("no account {number}")))
+    }
 }
 
 /// Covers a handler that fails for every event, and a metrics scraper that connects to the cluster port.
@@ -466,7 +470,11 @@ fn repeated_problems_are_logged_once_per_hour() {
     capture_log();
     with_world(1, async |world| {
         let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
-        let node = devts::join((), Failing).node_id(NodeId::new(0xFA11).unwrap()).runtime(runtime.clone()).await.unwrap();
+        let node = devts::join((), Failing)
+            .node_id(NodeId::new(0xFA11).unwrap())
+            .runtime(runtime.clone())
+            .await
+            .unwrap();
         for number in 0..700 {
             node.send(node.id(), Note(number)).await.unwrap();
             let mut scraper = runtime.transport().connect(node.address()).await.unwrap();
@@ -567,9 +575,11 @@ struct Blocked;
 
 #[devts::node("blocked")]
 impl Node for Blocked {
-#[on] fn block(&mut self, _: Block) {
-#[allow(clippy::disallowed_methods, reason = "the handler must block its thread")]
-std::thread::sleep(Duration::from_millis(1100)); }
+    #[on]
+    fn block(&mut self, _: Block) {
+        #[allow(clippy::disallowed_methods, reason = "the handler must block its thread")]
+        std::thread::sleep(Duration::from_millis(1100));
+    }
 }
 
 /// The driver shares the thread with the handler, so it can only notice the slow turn afterwards.
@@ -667,7 +677,8 @@ fn missing_handler_warning_is_limited_to_direct_sends_and_related_events() {
     common::tokio(|runtime| {
         Box::pin(async move {
             let first = ledger(&runtime, ()).await.unwrap();
-            let shop = devts::join(first.address(), Blocked).runtime(runtime.clone()).must_join().await.unwrap();
+            let shop =
+                devts::join(first.address(), Blocked).runtime(runtime.clone()).must_join().await.unwrap();
             let warned = |event: &str| {
                 let node = &shop.id().to_string()[..4];
                 let start = format!("WARN devts::node node {node}: no handler for event `{event}`");

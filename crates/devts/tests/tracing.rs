@@ -63,7 +63,10 @@ struct Logging;
 
 #[devts::node("logging")]
 impl Node for Logging {
-#[on] fn ask(&mut self, _: Ask) { log::info!("handled"); }
+    #[on]
+    fn ask(&mut self, _: Ask) {
+        log::info!("handled");
+    }
 }
 
 #[test]
@@ -100,7 +103,8 @@ struct Polled;
 
 #[devts::node("polled")]
 impl Node for Polled {
-#[on] fn poll(&mut self, _: Poll) {}
+    #[on]
+    fn poll(&mut self, _: Poll) {}
 }
 
 #[test]
@@ -146,9 +150,15 @@ struct Traced;
 
 #[devts::node("traced")]
 impl Node for Traced {
-#[on] fn ask(&mut self, _: Ask) { note_trace(); }
+    #[on]
+    fn ask(&mut self, _: Ask) {
+        note_trace();
+    }
 
-#[on] fn done(&mut self, _: Done) { note_trace(); }
+    #[on]
+    fn done(&mut self, _: Done) {
+        note_trace();
+    }
 }
 
 #[test]

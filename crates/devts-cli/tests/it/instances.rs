@@ -181,8 +181,9 @@ fn store_commands_find_the_store_behind_a_shared_port() {
     let path = |name: &str| process.path(name).unwrap();
     let first = Member::of(process.join(Quiet));
     let port = &first.port();
-    let bank =
-        StoreHandle::from(first.add(process.join(Store::on(devts::rt::directory(&path("bank")).unwrap()).machine::<Bank>())));
+    let bank = StoreHandle::from(
+        first.add(process.join(Store::on(devts::rt::directory(&path("bank")).unwrap()).machine::<Bank>())),
+    );
     let (acquired, has_acquired) = std::sync::mpsc::channel();
     bank.lease("interest").spawn(async move |_lease| {
         acquired.send(())?;
@@ -190,7 +191,9 @@ fn store_commands_find_the_store_behind_a_shared_port() {
     });
     has_acquired.recv().unwrap();
     // Without regard to the address, the commands would select this store, which has no state machine.
-    let _elsewhere = Member::of(devts::join(first.address(), Store::on(devts::rt::directory(&path("plain")).unwrap())).expect(1));
+    let _elsewhere = Member::of(
+        devts::join(first.address(), Store::on(devts::rt::directory(&path("plain")).unwrap())).expect(1),
+    );
     first.wait_for(3);
 
     text(&["kv", "put", port, "limit", "10"]);
@@ -214,7 +217,8 @@ fn many_stores_get_one_line_each_and_any_instance_reaches_them() {
     let process = Process::temporary().unwrap();
     let first = Member::of(process.join(Quiet));
     for number in 8..13 {
-        let store = Store::on(devts::rt::directory(&process.path(number.to_string()).unwrap()).unwrap()).machine::<Bank>();
+        let store = Store::on(devts::rt::directory(&process.path(number.to_string()).unwrap()).unwrap())
+            .machine::<Bank>();
         let bank = StoreHandle::from(first.add(process.join(store).name(number.to_string())));
         first.block_on(bank.apply(number)).unwrap();
     }

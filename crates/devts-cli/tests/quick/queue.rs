@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 #[test]
 fn dead_letters_can_be_listed_retried_and_deleted() {
     let directory = std::env::temp_dir().join(format!("devts-cli-queue-{}", std::process::id()));
-    let member = Member::of(devts::join((), Store::on(devts::rt::directory(&directory).unwrap()).machine::<Queues>()).expect(1));
+    let member = Member::of(
+        devts::join((), Store::on(devts::rt::directory(&directory).unwrap()).machine::<Queues>()).expect(1),
+    );
     let port = &member.port();
     let mails = QueuesHandle::from(member.node.clone()).queue::<String>("mail").max_attempts(1);
     let workers = mails.workers(3, async |to| Err::<(), _>(format!("cannot reach {to}")));
@@ -44,7 +46,9 @@ fn dead_letters_can_be_listed_retried_and_deleted() {
 #[test]
 fn list_shows_how_long_the_oldest_job_has_been_running() {
     let directory = std::env::temp_dir().join(format!("devts-cli-queue-age-{}", std::process::id()));
-    let member = Member::of(devts::join((), Store::on(devts::rt::directory(&directory).unwrap()).machine::<Queues>()).expect(1));
+    let member = Member::of(
+        devts::join((), Store::on(devts::rt::directory(&directory).unwrap()).machine::<Queues>()).expect(1),
+    );
     let mails = QueuesHandle::from(member.node.clone()).queue::<u8>("mail").grace_period(Duration::ZERO);
     mails.workers(1, async |_| std::future::pending::<()>().await);
     member.block_on(mails.push(0).into_future()).unwrap();

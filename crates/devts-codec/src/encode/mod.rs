@@ -142,7 +142,9 @@ fn from_postcard_with_depth<T: DeserializeOwned>(bytes: &[u8], depth: u32) -> Re
     let too_deep = Cell::new(false);
     let value = T::deserialize(Bounded::new(&mut deserializer, depth, &too_deep));
     let rest = value.and_then(|value| Ok((value, deserializer.finalize()?.len())));
-    rest.map_err(|error| if too_deep.get() { CodecError::too_deep() } else { postcard_errors::of_reading(error) })
+    rest.map_err(
+        |error| if too_deep.get() { CodecError::too_deep() } else { postcard_errors::of_reading(error) },
+    )
 }
 
 /// A value that can be appended to a buffer. A plain serde value is encoded in postcard, and [`WithCodec`]
@@ -349,14 +351,17 @@ impl CodecError {
     fn loss(loss: Option<Loss>, error: CodecError) -> CodecError {
         loss.map_or(error, CodecError::from)
     }
-
 }
 
 impl fmt::Display for CodecError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-                        CodecError::TooDeep => write!(f, "more than {MAX_DEPTH} values are nested: send a tree as a list of its nodes"),
-            CodecError::Postcard(text) | CodecError::Misread(text) | CodecError::Cbor(text) => f.write_str(text),
+            CodecError::TooDeep => {
+                write!(f, "more than {MAX_DEPTH} values are nested: send a tree as a list of its nodes")
+            }
+            CodecError::Postcard(text) | CodecError::Misread(text) | CodecError::Cbor(text) => {
+                f.write_str(text)
+            }
         }
     }
 }

@@ -24,7 +24,9 @@ pub(super) fn of_writing(error: WriteError) -> CodecError {
 pub(super) fn of_reading(error: DeserializerError<UnexpectedEnd, Infallible>) -> CodecError {
     use DeserializerError::{UnsupportedDeserAny, UnsupportedDeserIdent, UnsupportedDeserIgnoredAny};
     match error {
-        UnsupportedDeserAny | UnsupportedDeserIdent | UnsupportedDeserIgnoredAny => described(NOT_SELF_DESCRIBING),
+        UnsupportedDeserAny | UnsupportedDeserIdent | UnsupportedDeserIgnoredAny => {
+            described(NOT_SELF_DESCRIBING)
+        }
         DeserializerError::Decode(DecodeError::Pop(UnexpectedEnd)) => described("the bytes end too early"),
         DeserializerError::Decode(error) => described(&format!("a field has an invalid encoding ({error})")),
         _ => of_custom("the `Deserialize` of a value has refused it"),

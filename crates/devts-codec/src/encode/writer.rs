@@ -414,8 +414,8 @@ mod tests {
             }
         }
         let refused = |value: Result<usize, EncodeError>, words: &str| {
-let Err(EncodeError::Serde(CodecError::Postcard(text))) = value else { panic!("{value:?}") };
-assert!(text.contains(words), "{text}");
+            let Err(EncodeError::Serde(CodecError::Postcard(text))) = value else { panic!("{value:?}") };
+            assert!(text.contains(words), "{text}");
         };
         let mut out = Vec::new();
         refused(append(&mut out, [], &Endless, 100), "use CBOR");

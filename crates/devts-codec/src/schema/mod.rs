@@ -36,9 +36,9 @@
 //! stored.
 
 mod check;
-mod format;
 mod de;
 mod fingerprint;
+mod format;
 mod hash;
 mod layout;
 mod misread;
@@ -55,10 +55,10 @@ mod tests;
 
 use crate::encode::{self, Codec, Decoder, Postcard, has_field_names};
 pub use check::{Check, RoundTripFn, ValueToSend, decodes_to_same, encode_checked, verify_round_trip};
+pub use fingerprint::Fingerprint;
 use format::hashes::LegacyHashes;
 use format::states::comparable;
 pub use format::type_table::{TableReader, table_entries};
-pub use fingerprint::Fingerprint;
 pub use hash::fnv1a;
 pub use layout::Layout;
 pub use misread::Misread;

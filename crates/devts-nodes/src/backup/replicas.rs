@@ -2,9 +2,9 @@
 
 use super::client::{Backups, POLL};
 use super::error::BackupError;
+use devts::__private::backup::{BackupRequest, BackupResponse, Position, Report};
 use devts::NodeId;
 use devts::errors::RequestError;
-use devts::__private::backup::{BackupRequest, BackupResponse, Position, Report};
 use devts_store::__private::resume::{is_outage, through_outage};
 use futures_util::future::join_all;
 use std::time::Duration;

@@ -127,7 +127,10 @@ fn snapshot_has_the_schema_of_a_map_with_extras() {
         map: crate::Snapshot,
         refused: Vec<(Write, i64)>,
     }
-    assert_eq!(devts::__private::schema_of::<NodeSnapshot>(), devts::__private::schema_of::<EncodedSnapshot>());
+    assert_eq!(
+        devts::__private::schema_of::<NodeSnapshot>(),
+        devts::__private::schema_of::<EncodedSnapshot>()
+    );
 }
 
 #[test]

@@ -5,9 +5,9 @@ use super::rate_limit::events::{Apply, Batch, Fetch, Fetched, HandOver, Outcome,
 use super::rate_limit::state::{Host, RateLimits};
 use super::shared::Shared;
 use devts::handlers::{Deferred, Gap};
+use devts::membership::PeerEvent;
 use devts::parts::{Combined, Encoded, Subscription};
 use devts::{Cluster, Context, Node};
-use devts::membership::PeerEvent;
 use devts_store::__private::sync::lock;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;

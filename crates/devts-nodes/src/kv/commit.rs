@@ -7,9 +7,9 @@ use super::map::deadlines::DeadlineSource;
 use super::name::{map_name, replica_kind};
 use super::node::Kv;
 use super::operation::WriteOptions;
+use devts::__private::record_time;
 use devts::errors::EmitError;
 use devts::operations::Confirmation;
-use devts::__private::record_time;
 use devts::{Context, Event};
 
 impl Kv {

@@ -37,4 +37,3 @@ pub(super) fn parameter(address: &Uri, name: &str) -> Option<Vec<u8>> {
     let (_, value) = parts.find(|(known, _)| *known == name)?;
     Some(percent_decode_str(&value.replace('+', " ")).collect())
 }
-

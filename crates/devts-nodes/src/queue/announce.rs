@@ -6,8 +6,8 @@
 use super::capacity::{Amount, Capacity, Content, Usage};
 use super::limits::QUEUES;
 use super::shared::Shared;
-use devts::Cluster;
 use devts::__private::format_file_size;
+use devts::Cluster;
 use devts::toolkit::report_usage;
 use devts_store::__private::sync::lock;
 use std::collections::BTreeMap;

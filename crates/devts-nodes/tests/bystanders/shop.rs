@@ -1,10 +1,10 @@
 //! The plain node of each instance, and the calls that it serves.
 
+use devts::errors::RequestError;
+use devts::handlers::{Deferred, Reply};
 use devts::rt::Runtime;
 use devts::sim::{Machine, Shared};
 use devts::{Bytes, Channel, Context, Event, Node, Result};
-use devts::handlers::{Deferred, Reply};
-use devts::errors::RequestError;
 use devts_fixtures::load::Outcome;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -1,9 +1,9 @@
 //! Tests of backing up and restoring all that `Services` stores, on simulated instances.
 
-use devts_fixtures::store::download;
 use devts::rt::Runtime;
 use devts::sim::{Fault, Shared, SimCluster, World};
 use devts::{Node, Result};
+use devts_fixtures::store::download;
 use devts_fixtures::{SECOND, finish_within, logs, try_with_world, wait_while};
 use devts_nodes::Services;
 use devts_nodes::backup::{Backup, BackupError};

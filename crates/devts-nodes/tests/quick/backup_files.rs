@@ -1,9 +1,9 @@
 //! Tests that a backup file in a data directory is either restored or reported.
 
-use devts_fixtures::store::download;
 use devts::rt::Runtime;
 use devts::sim::{Machine, World};
 use devts::{Process, Result};
+use devts_fixtures::store::download;
 use devts_fixtures::store::hosts::stop_all;
 use devts_fixtures::{logs, try_with_world};
 use devts_nodes::Services;

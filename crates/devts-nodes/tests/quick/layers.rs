@@ -72,8 +72,7 @@ const LAYERS: &[&str] = &[
 ];
 
 /// Files that belong to no layer: the lists of exports, and test code.
-const EXEMPT: &[&str] =
-    &["lib.rs", "format/mod.rs", "queue/mod.rs", "streams/mod.rs", "tests.rs"];
+const EXEMPT: &[&str] = &["lib.rs", "format/mod.rs", "queue/mod.rs", "streams/mod.rs", "tests.rs"];
 
 #[test]
 fn no_file_imports_from_a_higher_layer() {

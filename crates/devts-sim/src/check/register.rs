@@ -10,4 +10,3 @@ mod window;
 
 pub use history::{Comparing, History, Reading, Writing};
 pub use verdict::{Action, Linearizability, Operation, Outcome, Violation};
-

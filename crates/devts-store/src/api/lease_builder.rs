@@ -152,7 +152,7 @@ impl<M: Machine> LeaseBuilder<M> {
     ///   schedules, `0 0-21/3 * * *` and `30 1-22/3 * * *`.
     /// - `0 9 */2 * MON` is rejected because implementations disagree on whether both day fields must match.
     ///   Write `0 9 */2 * +MON` to require both, or `0 9 1-31/2 * MON` to accept either.
-#[cfg(feature = "cron")]
+    #[cfg(feature = "cron")]
     pub fn schedule(self, expression: &str, zone: &str) -> Result<Schedule<M>, ScheduleError> {
         Schedule::new(self.lease, expression, zone)
     }

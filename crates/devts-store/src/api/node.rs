@@ -3,11 +3,11 @@
 use super::handlers;
 use crate::disk_machine::DiskMachine;
 use crate::disk_machine::on_disk::OnDisk;
+use crate::lease::abandoned_runs::AbandonedRuns;
 use crate::machine::Machine;
 use crate::machine::check::Check;
 use crate::machine::erased::{Kind, MachineType};
 use crate::raft::lateness::TICK;
-use crate::lease::abandoned_runs::AbandonedRuns;
 use crate::server::context::Cx;
 use crate::server::peers::consistency::COMPARE_INTERVAL;
 use crate::server::{Checked, Server};

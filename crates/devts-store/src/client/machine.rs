@@ -21,7 +21,6 @@ use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
 
-
 /// The number of values that are buffered for a slow observer.
 const OBSERVER_BUFFER: usize = 16;
 

@@ -15,8 +15,8 @@ const HEADER: &[u8] = b"run-list\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01";
 
 pub(crate) fn encode(ledger: &impl Serialize) -> Bytes {
     let mut value = HEADER.to_vec();
-postcard::to_extend(ledger, &mut value).expect("all lists have a known length");
-value.into()
+    postcard::to_extend(ledger, &mut value).expect("all lists have a known length");
+    value.into()
 }
 
 /// Returns the ledger and the bytes that follow it, or `None` if the value has an unknown format.

@@ -21,7 +21,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-
 /// The initial backoff after the work has failed. It doubles up to the maximum, and is reset by work that
 /// runs for longer than the current backoff.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);

@@ -25,7 +25,6 @@ use std::fmt::Display;
 use std::pin::pin;
 use std::time::Duration;
 
-
 /// The default lease duration.
 const DURATION: Duration = Duration::from_secs(10);
 const MAX_DURATION: Duration = Duration::from_hours(365 * 24);

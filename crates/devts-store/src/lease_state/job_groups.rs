@@ -15,7 +15,7 @@ use std::sync::{Arc, Weak};
 
 /// The jobs of one lease on this node, in the order in which they were registered.
 pub(crate) struct JobGroup {
-#[cfg(feature = "cron")]
+    #[cfg(feature = "cron")]
     jobs: Mutex<Vec<Weak<ScheduledJob>>>,
     /// See [`ScheduledJobs::attempts`].
     pub(crate) attempts: Weak<()>,
@@ -41,7 +41,7 @@ pub(crate) struct ScheduledJobs {
 }
 
 impl ScheduledJobs {
-#[cfg(feature = "cron")]
+    #[cfg(feature = "cron")]
     pub(crate) fn register(&mut self, name: String, job: &Arc<ScheduledJob>) -> Arc<JobGroup> {
         self.groups.retain(|_, group| group.strong_count() > 0);
         let known = self.groups.get(&name).and_then(Weak::upgrade);

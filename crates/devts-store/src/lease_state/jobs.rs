@@ -70,8 +70,8 @@ impl ScheduledJob {
     }
 
     pub(super) fn is_cancelled(&self) -> bool {
- self.cancelled.clone().now_or_never().is_some()
- }
+        self.cancelled.clone().now_or_never().is_some()
+    }
 
     pub(crate) async fn cancelled(&self) {
         _ = self.cancelled.clone().await;

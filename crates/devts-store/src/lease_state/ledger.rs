@@ -5,15 +5,14 @@
 
 use super::lineup::Lineup;
 use super::runs::{CurrentRun, RunOutcome, Runs, secs};
-use crate::format::ledger::{self as format, PREFIX};
 use crate::error::{StoreError, invalid};
+use crate::format::ledger::{self as format, PREFIX};
 use crate::storage::map::{LEASES, Map, Versioned, Write};
 use crate::support::logging::log_line;
 use bytes::Bytes;
 use devts::Cluster;
 use log::Level;
 use serde::{Deserialize, Serialize};
-
 
 /// The cause of an interruption that the interrupted node could not record itself.
 pub(crate) const ABANDONED: &str =

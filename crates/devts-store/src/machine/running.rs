@@ -33,7 +33,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-
 /// The state that serves reads, with its pending commands, observers and compactions.
 pub(crate) struct RunningMachine {
     machine_type: MachineType,

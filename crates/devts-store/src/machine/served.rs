@@ -13,7 +13,6 @@ use crate::support::logging::warn_throttled;
 use devts::Cluster;
 use devts::toolkit::unblock_disk;
 
-
 /// The means to get a node's running state at the time of a backup.
 pub(crate) struct ServedState {
     pub(super) compactor: Compactor,

@@ -15,7 +15,6 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-
 /// The interval between two reviews of the membership.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -11,7 +11,6 @@ use log::Level;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-
 /// A voter that has been absent for this long is replaced by a spare. If it returns, so does its vote.
 const ABSENT: Duration = Duration::from_secs(1);
 /// A disk that has been absent for this long is removed, unless it is a voter that is still expected.

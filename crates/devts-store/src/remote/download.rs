@@ -43,7 +43,7 @@ impl Download {
             None => request().await,
             Some(_) => through_outage(&self.store.cluster, request).await,
         };
-let piece = piece.map_err(reworded)?;
+        let piece = piece.map_err(reworded)?;
         self.from = piece.next;
         self.estimated_len = piece.estimated_len;
         Ok((piece.bytes, piece.next.is_none()))

@@ -1,9 +1,9 @@
 //! Interprets the errors of a [`RemoteStore`](super::RemoteStore)'s requests, and converts them for its
 //! caller.
 
-use crate::format::frozen_texts;
 use crate::error::StoreError;
 use crate::error::invalid::{STOPPING, STORE_DOWN, UNKNOWN_QUERY};
+use crate::format::frozen_texts;
 use devts::NodeId;
 use devts::errors::RequestError;
 

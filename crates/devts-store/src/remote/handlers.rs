@@ -3,8 +3,8 @@
 use super::refusals::admit_write;
 use super::serving::{client_of_sender, serve};
 use crate::client::{Client, TIMEOUT};
-use crate::format::frozen_texts;
 use crate::error::StoreError;
+use crate::format::frozen_texts;
 use crate::lease::LeaseClient;
 use crate::raft::message::{ClientResponse, ProposalPosition, Propose};
 use crate::server::Server;

@@ -6,16 +6,16 @@ use super::refusals::admit_write;
 use super::route::Effect;
 use super::serving::{client_of_sender, serve};
 use crate::client::Client;
-use crate::format::frozen_texts;
 use crate::error::StoreError;
 use crate::error::invalid::{OTHER_MACHINE, UNKNOWN_QUERY};
+use crate::format::frozen_texts;
 use crate::machine::erased::MachineType;
 use crate::server::context::Cx;
 use bytes::Bytes;
 use devts::__private::ErasedFuture;
+use devts::Event;
 use devts::errors::RequestError;
 use devts::handlers::Reply;
-use devts::Event;
 use serde::{Deserialize, Serialize};
 
 /// A command or a query for the state machine. The response is in the machine's own encoding.

@@ -1,9 +1,9 @@
 //! Sends the requests of a [`RemoteStore`] to a node of the store, and fails over to another.
 
 use super::errors::{for_caller, is_fault_of_node, is_outdated, is_overload, may_have_been_applied};
-use crate::error::StoreError;
 use super::replicas::Replicas;
 use super::{ROUND_TRIP_MARGIN, RemoteStore};
+use crate::error::StoreError;
 use crate::support::gate::Ticket;
 use devts::errors::RequestError;
 use devts::{Event, NodeId};

@@ -1,8 +1,8 @@
 //! Runs the call of another node in a task, for as long as that node waits for it.
 
 use crate::client::Client;
-use crate::format::frozen_texts;
 use crate::error::StoreError;
+use crate::format::frozen_texts;
 use crate::server::context::Cx;
 use devts::Cluster;
 use devts::handlers::Reply;

@@ -2,7 +2,6 @@
 
 use super::clock::Clock;
 use super::watch::Watched;
-use crate::support::logging::LOG_TARGET;
 use crate::error::StoreError;
 use crate::lease::renew::HeldLease;
 use crate::lease_state::job_groups::JobGroup;
@@ -12,6 +11,7 @@ use crate::lease_state::ownership::LeaseGuard;
 use crate::lease_state::runs::{CurrentRun, RunOutcome, secs};
 use crate::support::attempt::watch::Expected;
 use crate::support::attempt::{self, AttemptResult, first};
+use crate::support::logging::LOG_TARGET;
 use devts::operations::StopGuard;
 use devts::traces::SpanKind;
 use futures_channel::oneshot;

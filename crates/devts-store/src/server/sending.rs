@@ -9,7 +9,6 @@ use crate::storage::record::DiskId;
 use crate::support::logging::warn_throttled;
 use devts::errors::SendError;
 
-
 impl Member {
     /// Returns whether a leader sends new entries now, instead of gathering them for its next write.
     pub(super) fn should_replicate(&mut self, cx: &Cx) -> bool {

@@ -19,7 +19,6 @@ use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-
 /// The name of the file in a node's directory from which a new store is restored.
 pub(crate) const FILE: &str = "backup";
 /// The name under which a node keeps an uploaded backup, until it has joined the restored store.

@@ -31,7 +31,7 @@ pub(super) fn add(map: &mut Map, gap: Range<u64>) {
         gaps[0].start = oldest.start;
     }
     let mut value = HEADER.to_vec();
-postcard::to_extend(&gaps, &mut value).expect("the list has a known length");
+    postcard::to_extend(&gaps, &mut value).expect("the list has a known length");
     map.apply(
         &Write { key: KEY.into(), value: Some(value.into()), precondition: Precondition::Always },
         version,

@@ -3,7 +3,6 @@
 use super::logging::warn_throttled;
 use devts::Cluster;
 
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Priority {
     /// No overload refuses the call, and a read also overtakes the ordinary ones. This is for the few calls

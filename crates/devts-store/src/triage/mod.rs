@@ -21,7 +21,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use trace::Trace;
 
-
 /// A command that is being applied.
 #[derive(Clone, Copy)]
 pub(crate) struct Suspect<'a> {

@@ -1,11 +1,11 @@
 //! Tests of `Store` disks that have lost data, because they were restored from old copies or disk images.
 
-use devts_fixtures::store::download;
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{Faults, Machine, Run, Shared, Sim, seeds};
 use devts_fixtures::disks::{Image, image_of, put_back};
 use devts_fixtures::logs;
+use devts_fixtures::store::download;
 use devts_fixtures::store::recovery::must_recover;
 use devts_fixtures::store::stores::{leader, start, store_on};
 use devts_fixtures::store::workload::{Scripted, completes_within};
@@ -303,7 +303,8 @@ fn new_store_is_restored_from_a_backup_on_one_node() {
         run.sleep(Duration::from_secs(5)).await;
         put(&run, 0, "1").await?;
         let node = run.node(1).expect("the node is running");
-        let backup = download(RemoteStore::new(&node, run.node(2).expect("the node is running").id())).await?;
+        let backup =
+            download(RemoteStore::new(&node, run.node(2).expect("the node is running").id())).await?;
         let last = StoreHandle::from(node).put("b", "later").await?;
         (0..3).for_each(|at| run.kill(at));
         for at in 0..3 {

@@ -1,10 +1,10 @@
 //! Tests of a state machine that is larger than the message limit: on disk, in snapshots and in backups.
 
-use devts_fixtures::store::download;
 use bytes::Bytes;
 use devts::rt::Runtime;
 use devts::sim::{Disk, Fault, MachineId, Place, Run, Sim, seeds};
 use devts::{Builder, Result};
+use devts_fixtures::store::download;
 use devts_fixtures::store::stores::{leader, replaceable, store_on};
 use devts_fixtures::store::workload::completes_within;
 use devts_fixtures::{MILLISECOND, SECOND, logs, slow_link, wait_while};

@@ -1,10 +1,10 @@
 //! Tests that bugs in a state machine, wrong clocks and pauses are contained and reported.
 
-use devts_fixtures::store::download;
 use devts::Result;
 use devts::errors::StopError;
 use devts::rt::Runtime;
 use devts::sim::{self, Fault};
+use devts_fixtures::store::download;
 use devts_fixtures::store::hosts::{leader_among, start, start_all, start_in, stop_all, with_hosts};
 use devts_fixtures::{SECOND, logs};
 use devts_store::{At, Machine, RemoteStore, StoreError, StoreHandle};

@@ -1,10 +1,10 @@
 //! Tests of state machines with mixed binaries, and of their size limits, in virtual time.
 
-use devts_fixtures::store::download;
 use devts::FeedItem;
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{self, Fault, MachineId, block_on};
+use devts_fixtures::store::download;
 use devts_fixtures::store::hosts::{start_all, with_hosts};
 use devts_fixtures::store::machines::{Order, Stock};
 use devts_fixtures::{SECOND, logs, try_with_world};

@@ -1,10 +1,10 @@
 //! Tests a state machine that depends on a field which it does not serialize, where samples alone can miss
 //! that: its state is too large to be encoded for each of them, or is compacted many times between two.
 
-use devts_fixtures::store::download;
 use bytes::Bytes;
 use devts::Result;
 use devts::rt::Runtime;
+use devts_fixtures::store::download;
 use devts_fixtures::store::hosts::{start_all, start_in, stop_all, with_hosts};
 use devts_fixtures::{SECOND, logs};
 use devts_store::{At, Machine, RemoteStore, StoreHandle};

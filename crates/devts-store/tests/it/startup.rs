@@ -1,11 +1,11 @@
 //! Tests of what a `Store` may find in its directory at startup: leftover files, another node's lock, and
 //! backups.
 
-use devts_fixtures::store::download;
 use crate::directories::{Directory, start};
 use devts::rt::Runtime;
 use devts::sim::World;
 use devts::{Error, Result};
+use devts_fixtures::store::download;
 use devts_fixtures::{error_chain, logs, with_world};
 use devts_nodes::Kv;
 use devts_store::{RemoteStore, Store, StoreHandle};

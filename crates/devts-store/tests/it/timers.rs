@@ -1,11 +1,11 @@
 //! Tests that the timers of a state machine fire exactly once and on time, in simulated clusters.
 
-use devts_fixtures::store::download;
 use devts::FeedItem;
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{self, Fault, Faults, MachineId, Run, Shared, Sim, seeds};
 use devts_fixtures::disks::wipe;
+use devts_fixtures::store::download;
 use devts_fixtures::store::hosts::{start, start_all, start_in, stop_all, with_hosts};
 use devts_fixtures::store::recovery::must_recover;
 use devts_fixtures::store::stores::{checked, leader, store_on};

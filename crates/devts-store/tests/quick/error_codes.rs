@@ -9,7 +9,10 @@ use std::path::Path;
 
 fn may_have_happened(text: &str) -> bool {
     let to = NodeId::new(1).unwrap();
-    RemoteStore::may_have_happened(&StoreError::Request(Box::new(RequestError::Remote { to, text: text.into() })))
+    RemoteStore::may_have_happened(&StoreError::Request(Box::new(RequestError::Remote {
+        to,
+        text: text.into(),
+    })))
 }
 
 #[test]

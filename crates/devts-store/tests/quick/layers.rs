@@ -75,8 +75,7 @@ fn only_the_api_and_the_type_erasure_are_generic_over_the_machine() {
     for source in sources(EXEMPT).iter().filter(|source| source.code.contains(": Machine>")) {
         let module = source.module.join("::");
         let is_allowed = module.starts_with("api::")
-            || ["machine::erased", "machine::check", "machine::check::reference"]
-                .contains(&module.as_str());
+            || ["machine::erased", "machine::check", "machine::check::reference"].contains(&module.as_str());
         assert!(is_allowed, "`{module}` is generic over `Machine`: use `MachineType` or `AnyMachine`");
     }
 }

@@ -7,8 +7,8 @@ use super::names::{number, state_name};
 use devts_rt::{Disk, File, PacedWriter};
 use postcard::SerializerError;
 use postcard::ser_flavors::Flavor;
-use std::convert::Infallible;
 use serde::Serialize;
+use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
@@ -44,10 +44,10 @@ impl Checkpoint {
     /// Fails like [`store`](Checkpoint::store), and also if the state cannot be serialized.
     pub fn store_encoded(self, state: &impl Serialize) -> io::Result<()> {
         self.store_with(&|payload| {
-postcard::serialize_with_flavor(state, payload).map_err(|error| match error {
-SerializerError::PushError(error) => error,
-_ => io::Error::other("the `Serialize` of the state has failed"),
-})
+            postcard::serialize_with_flavor(state, payload).map_err(|error| match error {
+                SerializerError::PushError(error) => error,
+                _ => io::Error::other("the `Serialize` of the state has failed"),
+            })
         })
     }
 

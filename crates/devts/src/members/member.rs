@@ -58,10 +58,7 @@ impl Member {
             kind: claim.kind.clone(),
             address: claim.address,
             ready: claim.ready,
-            info: Info {
-                bytes: claim.info.clone(),
-                infos: infos.clone(),
-            },
+            info: Info { bytes: claim.info.clone(), infos: infos.clone() },
         }
     }
 

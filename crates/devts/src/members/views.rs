@@ -200,12 +200,7 @@ impl ViewState {
 impl Views {
     pub(crate) fn new() -> Arc<Views> {
         let view = View::new(0, Vec::new());
-        Arc::new(Views(Mutex::new(ViewState {
-            view,
-            subscribers: Slab::new(),
-            dropped: 0,
-            closed: false,
-        })))
+        Arc::new(Views(Mutex::new(ViewState { view, subscribers: Slab::new(), dropped: 0, closed: false })))
     }
 
     /// Returns the current view.

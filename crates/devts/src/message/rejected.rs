@@ -88,7 +88,12 @@ impl fmt::Display for Rejected {
                 write!(f, "cannot decode event `{name}` of node {}: {error}", from.node)
             }
             Rejected::Failed { from, name, error } => {
-                write!(f, "the handler of event `{name}` of node {} failed: {}", from.node, error::line(error.as_ref()))
+                write!(
+                    f,
+                    "the handler of event `{name}` of node {} failed: {}",
+                    from.node,
+                    error::line(error.as_ref())
+                )
             }
             Rejected::Panicked { from, name, text } => {
                 write!(f, "the handler of event `{name}` of node {} panicked: {text}", from.node)

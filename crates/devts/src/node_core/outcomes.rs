@@ -8,8 +8,8 @@ use crate::sync::lock;
 use devts_proto::Life;
 use devts_proto::sorted::SortedMap;
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// The number of ranges of failed events that are kept for each origin. Beyond it, the oldest two are merged,
 /// and the events between them can no longer be confirmed.

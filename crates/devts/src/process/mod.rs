@@ -13,8 +13,8 @@ mod readiness;
 mod running;
 pub(crate) mod settings;
 mod spelling;
-mod supervisor;
 mod stop_order;
+mod supervisor;
 mod systemd;
 
 pub use env::{EnvError, security_from_env, variable};

@@ -1,9 +1,9 @@
 //! The main task of a process, and its graceful shutdown.
 
+use super::stop_order::stop_all;
 use super::{Process, systemd};
 use crate::api::cluster::Cluster;
 use crate::api::handle::{StopError, failure};
-use super::stop_order::stop_all;
 use crate::error::{self, Error, Result};
 use crate::node_core::Core;
 use crate::node_core::grace::Phase;

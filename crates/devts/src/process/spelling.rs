@@ -50,7 +50,9 @@ fn intended_setting(name: &str) -> Option<&'static str> {
     let name = name.to_ascii_uppercase();
     // Without the prefix, two edits would match the variables of other programs, such as `DEV_DATA`.
     let most_edits = if name.starts_with(PREFIX) { 2 } else { 1 };
-    let (edits, nearest) = settings().map(|setting| (strsim::osa_distance(&name, setting), setting)).min_by_key(|near| near.0)?;
+    let (edits, nearest) = settings()
+        .map(|setting| (strsim::osa_distance(&name, setting), setting))
+        .min_by_key(|near| near.0)?;
     (edits <= most_edits).then_some(nearest)
 }
 

@@ -1,8 +1,8 @@
 //! Reads a starting node's cluster record, and derives from its options whether it may start empty.
 
 use super::options::Options;
-use crate::data::{DataError, Recovered};
 use crate::data::record_file::RecordFile;
+use crate::data::{DataError, Recovered};
 use crate::message::record::Holding;
 use crate::node_core::founding::{Founding, FoundingSettings};
 use crate::node_core::join_error::JoinError;

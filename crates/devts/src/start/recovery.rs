@@ -4,9 +4,9 @@
 use crate::api::state_hooks::StateHooks;
 use crate::data::log::Log;
 use crate::data::record::Run;
+use crate::data::record_file::RecordFile;
 use crate::data::roster::RosterFile;
 use crate::data::{DataError, Identity, Journal, Owner, Recovered, copy_mark, when_unused};
-use crate::data::record_file::RecordFile;
 use crate::event_set::is_marker;
 use crate::members::kind::KindTag;
 use crate::members::origins::Origins;

@@ -232,9 +232,7 @@ async fn a_restore_that_panics_fails_the_join(runtime: ArcRuntime) {
 struct Unrelated;
 
 #[devts::node("other")]
-impl Node for Unrelated {
-
-}
+impl Node for Unrelated {}
 
 /// The third node's first welcome message is lost. Its second welcome lists the fourth node, whose own
 /// welcome lists the third. Each therefore has the other as a donor, although neither has a state.
@@ -244,12 +242,8 @@ fn simultaneous_first_joiners_do_not_wait_for_each_other() {
     let machines = ["n1", "n2", "n3", "n4"].map(|name| Arc::new(world.machine(name)) as ArcRuntime);
     let far = |to, millis| Fault::slow(MachineId(2), MachineId(to), Duration::from_millis(millis));
     let joined = world.block_on(async {
-        let first =
-            devts::join((), Unrelated).runtime(machines[0].clone()).await.unwrap();
-        let second = devts::join(first.address(), Unrelated)
-            .runtime(machines[1].clone())
-            .await
-            .unwrap();
+        let first = devts::join((), Unrelated).runtime(machines[0].clone()).await.unwrap();
+        let second = devts::join(first.address(), Unrelated).runtime(machines[1].clone()).await.unwrap();
         first.emit(Note(1)).await.unwrap();
         world.apply(&far(0, 100)).unwrap();
         world.apply(&far(1, 300)).unwrap();

@@ -3,10 +3,10 @@
 use crate::common::{
     ArcRuntime, Count, Fail, Ledger, Note, ledger, ledgers, stop, until, until_left_is_reported,
 };
-use devts::{Context, Node};
 use devts::errors::{RequestError, StopError, TurnError};
 use devts::operations::Task;
 use devts::settings::OnPanic;
+use devts::{Context, Node};
 use devts_sim::World;
 use futures_util::FutureExt;
 use futures_util::future::join;
@@ -34,20 +34,25 @@ struct Slow(Vec<u64>);
 
 #[devts::node("slow")]
 impl Node for Slow {
-#[on] async fn note(&mut self, Note(number): Note, cx: &mut Context<Self>) { cx.sleep(Duration::from_millis(1)).await; self.0.push(number); }
+    #[on]
+    async fn note(&mut self, Note(number): Note, cx: &mut Context<Self>) {
+        cx.sleep(Duration::from_millis(1)).await;
+        self.0.push(number);
+    }
 
-#[on] fn count(&mut self, _: Count) -> u64 { assert!(self.0.iter().copied().eq(0..self.0.len() as u64), "events stay in order"); self.0.len() as u64 }
+    #[on]
+    fn count(&mut self, _: Count) -> u64 {
+        assert!(self.0.iter().copied().eq(0..self.0.len() as u64), "events stay in order");
+        self.0.len() as u64
+    }
 }
 
 /// Thousands of events are queued, and each takes a millisecond to handle.
 async fn overloaded_node_still_answers_requests(runtime: ArcRuntime) {
     const EVENTS: u64 = 10_000;
     let emitter = ledger(&runtime, ()).await.unwrap();
-    let slow = devts::join(emitter.address(), Slow(Vec::new()))
-        .runtime(runtime.clone())
-        .must_join()
-        .await
-        .unwrap();
+    let slow =
+        devts::join(emitter.address(), Slow(Vec::new())).runtime(runtime.clone()).must_join().await.unwrap();
     until(&runtime, async || emitter.view().len() == 2).await;
     for number in 0..EVENTS {
         emitter.emit(Note(number)).await.unwrap();

@@ -95,7 +95,7 @@ fn run_as_member() {
         }
         let node = joining.await?;
         select(pin!(node.stopped()), select(pin!(stop), pin!(execute_commands(&node, keys)))).await;
- Ok(node.stop().await?)
+        Ok(node.stop().await?)
     });
     assert_eq!(exit_code, ExitCode::SUCCESS);
 }

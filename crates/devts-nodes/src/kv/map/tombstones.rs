@@ -17,8 +17,8 @@ use super::KvMap;
 use crate::format::logout::is_session_key;
 use crate::kv::entry::{Entry, UNTIL_RECEIVED, UNVERIFIED};
 use crate::kv::version::Version;
-use devts_store::Stamp;
 use devts_store::__private::stamp::RawStamp;
+use devts_store::Stamp;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -31,8 +31,8 @@ impl Slot {
         let flags = [job.is_exclusive, job.is_replaced];
         let fields: Fields<'_> = (job.pushed, job.state, attempts, flags, &job.key, &job.error);
         let mut packed = Vec::with_capacity(64);
-postcard::to_extend(&fields, &mut packed).expect("numbers and strings always encode");
-Slot::Packed([&packed, &job.payload[..]].concat().into())
+        postcard::to_extend(&fields, &mut packed).expect("numbers and strings always encode");
+        Slot::Packed([&packed, &job.payload[..]].concat().into())
     }
 
     pub(super) fn job(&self) -> Cow<'_, Job> {

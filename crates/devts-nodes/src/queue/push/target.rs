@@ -92,8 +92,8 @@ async fn apply_remotely(store: &RemoteStore, operation: &Operation) -> Result<By
 
 async fn call_remotely(store: &RemoteStore, effect: Effect, payload: Bytes) -> Result<Bytes, QueueError> {
     call_machine(store, Queues::NAME, effect, payload).await.map_err(|error| match error {
-StoreError::NotYet { .. } | StoreError::Busy => QueueError::Store(error),
- error => {
+        StoreError::NotYet { .. } | StoreError::Busy => QueueError::Store(error),
+        error => {
             let may_be_queued = effect == Effect::Write && RemoteStore::may_have_happened(&error);
             QueueError::Remote { reason: error.to_string(), may_be_queued }
         }

@@ -14,9 +14,9 @@ use super::logging;
 use super::machine::Queues;
 use super::shared::Shared;
 use devts::Cluster;
-use devts_store::StoreHandle;
 use devts_store::__private::attempt::first;
 use devts_store::__private::urgent;
+use devts_store::StoreHandle;
 use std::fmt::Display;
 use std::sync::atomic::Ordering::Relaxed;
 

@@ -11,8 +11,8 @@ use crate::queue::machine::job::{MANY_CHILDREN, MAX_CHILDREN};
 use crate::queue::parent::Parent;
 use crate::queue::report::JobId;
 use bytes::Bytes;
-use devts_store::StoreError;
 use devts_store::__private::attempt::{COMMIT_TIMEOUT, first};
+use devts_store::StoreError;
 use std::time::Duration;
 
 /// This is not valid CBOR, so no handler of any release receives it.

@@ -6,8 +6,8 @@
 use crate::queue::machine::Queues;
 use crate::queue::parent::Inherited;
 use crate::queue::report::JobId;
-use devts_store::StoreHandle;
 use devts_store::__private::sync::lock;
+use devts_store::StoreHandle;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The error of an attempt that gets no thread. It is a failure, so that the job backs off, shows in the

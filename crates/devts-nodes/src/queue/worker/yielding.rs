@@ -11,8 +11,8 @@ use crate::queue::machine::Queues;
 use crate::queue::machine::command::{Outcome, Report, RunLimits};
 use crate::queue::machine::inspect::{Competition, Fate};
 use crate::queue::report::JobId;
-use devts_store::StoreError;
 use devts_store::__private::network::scale_timeout;
+use devts_store::StoreError;
 use std::time::Duration;
 
 /// For how long a job is offered on a local network. It exceeds the delay with which pacing lets the loser of

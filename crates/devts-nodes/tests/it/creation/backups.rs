@@ -2,9 +2,9 @@
 //! the last complete file.
 
 use super::power_off;
+use devts::rt::Runtime;
 use devts::sim::{Machine, World};
 use devts::{Node, NodeHandle};
-use devts::rt::Runtime;
 use devts_fixtures::{MINUTE, SECOND, error_chain, with_world};
 use devts_nodes::backup::Backups;
 use devts_store::{Store, StoreHandle};

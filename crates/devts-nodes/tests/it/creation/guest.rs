@@ -5,8 +5,8 @@ use devts::sim::{Fault, Machine, MachineId, World};
 use devts::{NodeHandle, Result};
 use devts_fixtures::SECOND;
 use devts_fixtures::nodes::Operator;
-use devts_nodes::backup::Backups;
 use devts_nodes::__private::creation::{Init, Initialized};
+use devts_nodes::backup::Backups;
 
 pub(super) struct Guest {
     host: Host,

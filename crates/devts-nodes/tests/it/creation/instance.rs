@@ -1,9 +1,9 @@
 //! A simulated host with a process that a test configures, starts and kills.
 
 use super::replica::Replica;
-use devts::sim::{Fault, Machine, Shared, World};
 use devts::Process;
 use devts::rt::Runtime;
+use devts::sim::{Fault, Machine, Shared, World};
 use devts_fixtures::error_chain;
 use futures_util::future::select_all;
 use std::sync::Arc;

@@ -5,8 +5,8 @@ use super::{Sample, Source};
 use devts::Result;
 use devts::sim::Shared;
 use devts_fixtures::SECOND;
-use devts_nodes::store::{Leases, Missed};
 use devts_nodes::store::__private::leases_of;
+use devts_nodes::store::{Leases, Missed};
 use devts_nodes::streams::{Cursor, StreamItem};
 use std::future::pending;
 

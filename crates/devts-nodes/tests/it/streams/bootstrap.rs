@@ -4,8 +4,8 @@ use super::instances::{Instances, Web, take};
 use devts::sim::Shared;
 use devts::{Process, Result};
 use devts_fixtures::{Operate, SECOND};
-use devts_nodes::Services;
 use devts_nodes::__private::creation::Init;
+use devts_nodes::Services;
 use devts_nodes::store::StoreError;
 use devts_nodes::streams::{Cursor, Streams};
 

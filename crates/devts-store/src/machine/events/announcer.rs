@@ -11,7 +11,6 @@ use devts::Cluster;
 use devts::toolkit::extension;
 use std::sync::Arc;
 
-
 /// Sees what a subscriber to all events would see.
 pub(crate) trait Audit: Send {
     fn on_events(&mut self, index: u64);

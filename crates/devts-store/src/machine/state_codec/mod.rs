@@ -7,8 +7,8 @@
 use super::filter::{Field, Filtered};
 use super::format::{guard, is_missing_field};
 use crate::storage::blob::Blob;
-use devts::toolkit::from_cbor_seed;
 use devts::__private::{read_cbor_seed, write_cbor};
+use devts::toolkit::from_cbor_seed;
 use devts_codec::encode::{
     CborNotes, CodecError, DecodeError, MAX_STATE_DEPTH, STATE_STACK, with_failure_path, with_state_limit,
 };

@@ -20,7 +20,6 @@ use log::Level;
 use std::iter::zip;
 use std::time::Duration;
 
-
 /// The machine is synced after this time, which bounds the work of a restart. No command is applied during a
 /// sync, and the Raft log has made the commands durable already, so syncs should be rare.
 const SYNC_INTERVAL: Duration = Duration::from_secs(10);

@@ -17,7 +17,6 @@ use crate::storage::record::DiskId;
 use crate::support::logging::log_line;
 use log::Level;
 
-
 const FOREIGN_FILES: &str = "the files of the state machine hold the data of another store, so this node stops \
     instead of overwriting them. Check the paths of these files and of the store's directory. To give up their \
     data, move the files away and restart the node";

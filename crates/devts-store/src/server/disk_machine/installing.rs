@@ -13,12 +13,11 @@ use crate::server::life_cycle::epoch::Turn;
 use crate::storage::blob::Blob;
 use crate::storage::record::DiskId;
 use crate::support::logging::log_line;
-use devts::Cluster;
 use devts::__private::format_file_size;
+use devts::Cluster;
 use log::Level;
 use std::io::Read;
 use std::sync::Arc;
-
 
 /// New files are smaller than this, so larger ones are a database even if a larger state replaces them.
 const MAX_NEW_FILES: u64 = 1 << 20;

@@ -29,7 +29,6 @@ use std::io::ErrorKind;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-
 /// The file in the store's directory that the machine keeps locked.
 const LOCK: &str = ".machine-lock";
 /// How long a stopping node waits for the machine to close.

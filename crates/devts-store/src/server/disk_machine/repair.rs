@@ -11,7 +11,6 @@ use crate::support::logging::warn_throttled;
 use devts::{Event, NodeId};
 use serde::{Deserialize, Serialize};
 
-
 const UNUSABLE_FILES: &str = "the files of the state machine are missing or outdated: they were deleted or put back \
     from a copy, or `sync` did not make them durable. Requesting a snapshot from the other nodes. If none has the \
     data, check the path of the files, or restore a backup";

@@ -11,7 +11,6 @@ use log::Level;
 use std::sync::Arc;
 use std::time::Duration;
 
-
 /// The interval between two log lines about a transfer.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 

@@ -11,12 +11,11 @@ use crate::server::host::condition::Sampling;
 use crate::server::life_cycle::epoch::{Epoch, EpochWatch};
 use crate::support::busy::{Busy, BusyToken};
 use crate::support::logging::{log_line, warn_throttled};
-use devts::Cluster;
 use devts::__private::format_file_size;
+use devts::Cluster;
 use devts::toolkit::unblock_disk;
 use log::Level;
 use std::time::Duration;
-
 
 /// The period is this many times as long as a scan, up to [`LONG_PERIOD`].
 const PERIOD_PER_SCAN: u32 = 20;
@@ -91,11 +90,7 @@ impl Sampler {
         self.last_duration = cx.now() - scan.started;
         self.rests_until = cx.now() + self.last_duration.max(MIN_INTERVAL);
         if let Some(why) = &failure {
-            warn_throttled(
-                cx,
-                "scan",
-                format!("cannot compare the state machine's files: {why}"),
-            );
+            warn_throttled(cx, "scan", format!("cannot compare the state machine's files: {why}"));
         }
         self.failure = failure;
     }

@@ -26,7 +26,6 @@ use std::future::ready;
 use std::io;
 use std::sync::Arc;
 
-
 /// The number of jobs that may wait for the machine before it refuses to pin further images.
 const MAX_WAITING_JOBS: usize = 32;
 

@@ -18,7 +18,6 @@ use log::Level;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-
 /// How long a shortfall lasts before it is logged. An instance restarts faster than that.
 const LOG_AFTER: Duration = Duration::from_secs(30);
 

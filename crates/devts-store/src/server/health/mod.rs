@@ -21,7 +21,6 @@ use devts::__private::health::{HANGS_AFTER, State, UNWELL_AFTER, only_reports};
 use log::Level;
 use std::time::Duration;
 
-
 /// A node is in contact with a leader if it has heard of one, or was confirmed as one, within this time.
 const CONTACT: Duration = Duration::from_secs(2);
 

@@ -30,7 +30,6 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-
 /// An upload may exceed twice the limit of a machine in memory by this much, which covers the map.
 const UPLOAD_MARGIN: usize = 64 << 20;
 

@@ -19,7 +19,6 @@ use log::Level;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-
 /// The interval between two requests.
 const INTERVAL: Duration = Duration::from_secs(1);
 const MAX_DOUBLINGS: u32 = 6;
@@ -97,11 +96,7 @@ impl Server {
         if is_no_better || !member.may_succeed(term, &self.common, cx.now()) {
             return;
         }
-        log_line(
-            cx,
-            Level::Info,
-            "campaigning, because the leader is slow, behind or has failed",
-        );
+        log_line(cx, Level::Info, "campaigning, because the leader is slow, behind or has failed");
         // An election can be lost to the leader's latest entry, unless the leader pauses first. One that asks
         // again is too slow even for that.
         if std::mem::replace(&mut member.leadership.abdication.asked_in, term) != term {

@@ -13,7 +13,6 @@ use devts::NodeId;
 use log::Level;
 use std::time::Duration;
 
-
 /// After the leader has left the view, the voters campaign one after the other, this far apart, to avoid a
 /// split vote.
 const CAMPAIGN_STAGGER: Duration = Duration::from_millis(200);

@@ -28,7 +28,6 @@ use log::Level;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-
 /// The time for each step: for the successor to catch up, for the response to reach it, and for its request
 /// for votes to reach the leader.
 const STEP: Duration = Duration::from_millis(300);

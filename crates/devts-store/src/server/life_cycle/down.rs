@@ -21,7 +21,6 @@ use futures_util::future::join_all;
 use log::Level;
 use std::time::Duration;
 
-
 /// The pause between two queries of the peers, and the timeout of each.
 const POLL: Duration = Duration::from_secs(1);
 /// How long the store stays down while its process has no other store, which may have yet to join.

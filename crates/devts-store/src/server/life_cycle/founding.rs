@@ -15,13 +15,12 @@ use crate::server::member::Member;
 use crate::storage::record::{DiskId, DurableState};
 use crate::support::logging::log_line;
 use devts::__private::Setting;
+use devts::__private::format_file_size;
 use devts::__private::founding::{self, Holding};
 use devts::Event;
-use devts::__private::format_file_size;
 use log::Level;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-
 
 const AWAITS_IMPORT: &str = "the databases to import differ, and one of their instances is missing. Start it, or \
     restart all instances to found the store without it";

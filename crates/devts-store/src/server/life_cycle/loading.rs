@@ -5,14 +5,13 @@ use crate::storage::activity::Activity;
 use crate::support::logging::log_line;
 use crate::support::stall::StallWatch;
 use devts::__private::name_turn;
+use devts::__private::{extend_join, format_file_size};
 use devts::Cluster;
 use devts::errors::JoinError;
-use devts::__private::{extend_join, format_file_size};
 use log::Level;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::time::Duration;
-
 
 /// The names under which a slow startup turn is logged.
 pub(in crate::server) const LOADING: &str = "loading the store's state";

@@ -60,7 +60,6 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-
 /// The delay before the journal is reopened after an error.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
 /// How long a diverged node waits for its disk before it stops.

@@ -21,7 +21,6 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::Duration;
 
-
 const FILE: &str = "devts.notes";
 const PARTIAL_FILE: &str = "devts.notes.partial";
 const FORMAT: u8 = 1;

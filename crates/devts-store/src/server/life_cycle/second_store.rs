@@ -17,7 +17,6 @@ use devts::Event;
 use log::Level;
 use serde::{Deserialize, Serialize};
 
-
 /// Puts a superseded store back into service.
 ///
 /// A node that is down meanwhile returns with its rival, and would supersede the store again. So the nodes
@@ -84,11 +83,7 @@ impl Known {
         if reinstatements > self.reinstatements {
             self.reinstatements = reinstatements;
             if self.rival.take().is_some() {
-                log_line(
-                    cx,
-                    Level::Warn,
-                    "an operator has reinstated this store, so it serves again",
-                );
+                log_line(cx, Level::Warn, "an operator has reinstated this store, so it serves again");
             }
         }
     }

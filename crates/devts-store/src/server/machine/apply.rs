@@ -11,7 +11,6 @@ use devts::__private::as_part_of_turn;
 use log::Level;
 use std::time::Duration;
 
-
 /// The maximum size of the entries that one turn applies. After a restart there can be millions of entries.
 const TURN_BYTES: usize = 8 << 20;
 /// The minimum size that an entry is charged against that budget.

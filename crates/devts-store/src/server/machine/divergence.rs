@@ -20,7 +20,6 @@ use devts_proto::sorted::SortedMap;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-
 /// A comparison is overdue after this many periods, but not before [`MIN_OVERDUE`].
 const OVERDUE_PERIODS: u32 = 3;
 const MIN_OVERDUE: Duration = Duration::from_secs(600);

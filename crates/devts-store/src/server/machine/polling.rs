@@ -21,7 +21,6 @@ use log::Level;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-
 /// How long a node waits for the responses.
 const TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -13,7 +13,6 @@ use crate::support::logging::warn_throttled;
 use devts::toolkit::unblock_disk;
 use std::time::Duration;
 
-
 /// How long the commands must have paused, and the shortest time between two writes.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Encoding blocks the node, so the next sample waits another [`PAUSE`] for each of these.

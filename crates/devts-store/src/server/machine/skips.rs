@@ -8,7 +8,6 @@ use devts::toolkit::unblock_disk;
 use log::Level;
 use std::time::Duration;
 
-
 /// How long a stopping node waits for the removal of its mark.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(1);
 

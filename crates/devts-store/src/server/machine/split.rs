@@ -14,7 +14,6 @@ use crate::support::logging::log_line;
 use log::Level;
 use std::time::Duration;
 
-
 #[derive(Debug, Default)]
 pub(in crate::server) struct Split {
     /// The command after which the store was found to be split.

@@ -8,7 +8,6 @@ use crate::storage::record::DiskId;
 use crate::support::logging::warn_throttled;
 use std::time::Duration;
 
-
 /// A schedule waits for its node's wall clock if that is behind the median by no more than this.
 const MAX_LAG: Duration = Duration::from_secs(1);
 

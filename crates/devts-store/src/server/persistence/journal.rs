@@ -18,7 +18,6 @@ use log::Level;
 use std::io;
 use std::time::Duration;
 
-
 /// The delay before a write is retried on a full disk.
 const FULL_RETRY: Duration = Duration::from_secs(1);
 /// How often the last turn checks whether a write has ended.

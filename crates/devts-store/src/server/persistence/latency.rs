@@ -6,7 +6,6 @@ use devts::__private::health::{Pauses, Stopwatch};
 use devts::Cluster;
 use std::time::Duration;
 
-
 /// A write that takes longer than this, and four times as long as the previous one, is considered hung. The
 /// leader then stops sending heartbeats, so that another node is elected.
 const HANG_THRESHOLD: Duration = Duration::from_secs(2);

@@ -21,7 +21,6 @@ use futures_util::future::join_all;
 use std::fmt::Display;
 use std::time::Duration;
 
-
 /// The maximum size of the entries in one file. It matches the largest group commit, so that the retained log
 /// keeps up with the journal.
 const MAX_FILE: usize = 8 << 20;

@@ -10,7 +10,6 @@ use crate::support::logging::log_line;
 use devts::toolkit::unblock_disk;
 use log::Level;
 
-
 impl Member {
     pub(in crate::server) fn maintain_scratch(&mut self, common: &Common, cx: &Cx) -> Result<(), Fault> {
         let scratch = &common.machine.scratch;

@@ -19,7 +19,6 @@ use devts::membership::Life;
 use devts::{Cluster, NodeId};
 use std::time::Duration;
 
-
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// The target size of the commands in one query. The last command may exceed it.
 const QUERY_BYTES: usize = 256 << 10;

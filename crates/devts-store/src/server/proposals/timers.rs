@@ -22,7 +22,6 @@ use devts::membership::Life;
 use devts::{Cluster, NodeId};
 use std::time::Duration;
 
-
 /// The maximum number of ticks in a batch. Only one batch is in the log unapplied, so this is the most timers
 /// that another command waits for.
 const BATCH_TICKS: usize = 256;

@@ -5,9 +5,9 @@
 
 pub(crate) mod pieces;
 
-use crate::format::machine_entries::{self, Part, is_large_state};
 use crate::disk_machine::image::Image;
 use crate::disk_machine::transfer::Transfer;
+use crate::format::machine_entries::{self, Part, is_large_state};
 use crate::machine::replay::DecodedMachine;
 use crate::raft::members::short;
 use crate::raft::message::{Body, Packet};
@@ -33,7 +33,6 @@ use pieces::{BLOCK, Inbound, Interruption, Outbound, ReceivingChannel};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
-
 
 /// How often a snapshot checks whether the compaction or the other snapshot that it waits for has ended.
 const POLL: Duration = Duration::from_millis(50);

@@ -23,7 +23,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use usage::report_map_usage;
 
-
 /// The name of a gauge, its help text, and a function that computes its value.
 type Gauge<T> = (&'static str, &'static str, fn(&T) -> u64);
 

@@ -77,7 +77,9 @@ fn stack_overflow_in_a_machine_is_named_and_skipped() -> Result {
     let Some(data) = std::env::var_os(DATA) else {
         return repair("stack_overflow_in_a_machine_is_named_and_skipped");
     };
-    devts::block_on(serve(Store::on(devts::rt::directory(&Path::new(&data).join("store"))?).machine::<Entries>()))
+    devts::block_on(serve(
+        Store::on(devts::rt::directory(&Path::new(&data).join("store"))?).machine::<Entries>(),
+    ))
 }
 
 #[test]
@@ -93,5 +95,7 @@ fn stack_overflow_in_a_disk_machine_is_named_and_skipped() -> Result {
         Ok(())
     });
     ledger.hook.with(|slot| *slot = Some(hook));
-    devts::block_on(serve(Store::on(devts::rt::directory(&Path::new(&data).join("store"))?).disk_machine(ledger)))
+    devts::block_on(serve(
+        Store::on(devts::rt::directory(&Path::new(&data).join("store"))?).disk_machine(ledger),
+    ))
 }

@@ -1,9 +1,9 @@
 //! A restart with a binary whose `apply` differs from that of the previous one.
 
 use bytes::Bytes;
+use devts::rt::Runtime;
 use devts::sim::{self, Fault, World};
 use devts::{Process, Result};
-use devts::rt::Runtime;
 use devts_fixtures::disks::{directory, permit_another_cluster, power_cycle, set_sync_time, wipe};
 use devts_fixtures::store::hosts::{start, start_all, start_among, stop_all, with_hosts};
 use devts_fixtures::{SECOND, logs};

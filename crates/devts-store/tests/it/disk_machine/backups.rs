@@ -1,12 +1,12 @@
 //! Backups, restores and recoveries of a disk machine.
 
-use devts_fixtures::store::download;
 use super::Instance;
 use bytes::Bytes;
 use devts::Result;
 use devts::rt::File;
 use devts::sim::{Fault, Machine, Shared, World};
 use devts_fixtures::disks::{directory, power_cycle};
+use devts_fixtures::store::download;
 use devts_fixtures::store::hosts::{kill_all, with_hosts};
 use devts_fixtures::store::ledger;
 use devts_fixtures::{MILLISECOND, SECOND, forward, slow_link};

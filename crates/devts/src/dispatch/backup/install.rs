@@ -1,12 +1,12 @@
 //! Checks a backup against this node, and installs it.
 
 use super::Served;
-use crate::error;
 use crate::api::state_hooks::Snapshot;
 use crate::api::state_type::Fields;
 use crate::dispatch::Dispatch;
 use crate::dispatch::encoding::{encode_in_background, is_all_zeros};
 use crate::dispatch::unread::Incoming;
+use crate::error;
 use crate::message::backup::{BackupResponse, Mode, Report, SavedState};
 use crate::node_core::turn::{TurnMarker, guard};
 use crate::sync::on_disk;
@@ -74,7 +74,8 @@ impl Dispatch {
         self.check_backup_schema(&saved.schema)?;
         let unread = Unread::take_from(&mut state).map_err(|error| error::line(error.as_ref()))?;
         let events = saved.events().ranges();
-        let incoming = self.read_incoming(state, events, unread).await.map_err(|error| error::line(error.as_ref()))?;
+        let incoming =
+            self.read_incoming(state, events, unread).await.map_err(|error| error::line(error.as_ref()))?;
         Ok((saved, incoming))
     }
 
@@ -92,7 +93,9 @@ impl Dispatch {
         }
         let len = incoming.state.bytes.len();
         let result = self.apply_incoming(merging, incoming).await;
-        self.finish_turn(result).ok_or("its hook has panicked")?.map_err(|error| error::line(error.as_ref()))?;
+        self.finish_turn(result)
+            .ok_or("its hook has panicked")?
+            .map_err(|error| error::line(error.as_ref()))?;
 
         // A backup is missing the later changes of its lineages, and no event shows those that calls have
         // made. So an old disk must merge this state, unless it cannot or is to be discarded.

@@ -208,7 +208,6 @@ impl JoinError {
             other => other.is_timeout(),
         }
     }
-
 }
 
 impl StdError for JoinError {
@@ -220,7 +219,7 @@ impl StdError for JoinError {
             JoinError::Random(error) => Some(error),
             JoinError::Data { source, .. } => source.source(),
             JoinError::Restore(error) => Some(error.as_ref()),
-JoinError::Hook(error) => error.source(), // the message quotes the error itself
+            JoinError::Hook(error) => error.source(), // the message quotes the error itself
             _ => None,
         }
     }

@@ -38,7 +38,9 @@ impl Clients {
                     acknowledged
                         .with(|writes| writes.insert(key, Write { value, instance, at: clock.now() }));
                 }
-                Err(error) => drop(errors.with(|errors| errors.insert(instance, error::line(error.as_ref())))),
+                Err(error) => {
+                    drop(errors.with(|errors| errors.insert(instance, error::line(error.as_ref()))))
+                }
             }
         }));
     }

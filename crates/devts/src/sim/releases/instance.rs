@@ -97,7 +97,9 @@ impl Instance {
         let (error, is_expected) = match running.exit.with(Option::take) {
             Some(Ok(())) if is_asked => (None, true),
             Some(Ok(())) => (Some("one of its nodes has stopped".into()), false),
-            Some(Err(error)) => (Some(error::line(error.as_ref())), running.had_full_disk || needs_restart(&error)),
+            Some(Err(error)) => {
+                (Some(error::line(error.as_ref())), running.had_full_disk || needs_restart(&error))
+            }
             None if !running.machine.is_up() => (Some("its host crashed".into()), true),
             None if running.kill_at.is_some_and(|at| at <= running.machine.now()) => {
                 (Some(format!("it was still running {KILL_TIMEOUT:?} after SIGTERM, and was killed")), true)

@@ -4,8 +4,8 @@ use super::run::{Run, Sabotage};
 use crate::creation::guest::Guest;
 use crate::creation::replica::{BASE_KINDS, STORE};
 use devts_fixtures::{SECOND, error_chain};
-use devts_nodes::backup::Backup;
 use devts_nodes::__private::creation::Initialized;
+use devts_nodes::backup::Backup;
 use futures_util::future::join;
 
 /// Fails unless all kinds have data afterwards, as the exit code of the command does.

@@ -26,7 +26,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-
 /// How often a restore checks whether the backup of the previous one has been removed.
 const REMOVAL_POLL: Duration = Duration::from_millis(50);
 

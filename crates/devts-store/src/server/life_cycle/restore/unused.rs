@@ -14,7 +14,6 @@ use log::Level;
 use std::path::PathBuf;
 use std::time::Duration;
 
-
 /// How long a starting node waits for its peers to say whether they have a store.
 const TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -20,16 +20,15 @@ use crate::storage::scratch::Scratch;
 use crate::support::logging::log_line;
 use crate::triage::Triage;
 use bytes::Bytes;
+use devts::__private::format_file_size;
 use devts::handlers::Reply;
 use devts::rt::Disk;
-use devts::__private::format_file_size;
 use devts::toolkit::unblock_disk;
 use devts::{Error, Event, NodeId};
 use log::Level;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::Duration;
-
 
 /// How often a request checks whether the work that it waits for has completed.
 const POLL: Duration = Duration::from_millis(50);

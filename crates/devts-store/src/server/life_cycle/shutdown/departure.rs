@@ -14,7 +14,6 @@ use log::Level;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-
 /// A quorum that was lost less than this long before the stop signal is expected to return.
 const RECENT: Duration = Duration::from_secs(10);
 /// Stops that are further apart than this are not part of one shutdown of the cluster.

@@ -17,7 +17,6 @@ use devts::toolkit::unblock_disk;
 use log::Level;
 use std::time::Duration;
 
-
 /// The time for a small state, after which the disk is taken to hang.
 const MIN_TIME: Duration = Duration::from_secs(4);
 /// A state gets one more second for each of these, as far as the deadline of the stop allows.

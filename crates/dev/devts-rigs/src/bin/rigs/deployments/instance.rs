@@ -27,7 +27,10 @@ pub(crate) fn run<R: Release>() -> Result {
         let services = builder.start(&process).await?;
         let retention = Retention { age: Duration::from_secs(3600), ..Retention::default() };
         let streams = Streams::start_with(&process, retention).await?;
-        let orders = process.join(Store::on(devts::rt::directory(&process.path("orders")?)?).machine::<R>()).await?.into();
+        let orders = process
+            .join(Store::on(devts::rt::directory(&process.path("orders")?)?).machine::<R>())
+            .await?
+            .into();
         services.queue::<String>(NAME).workers(8, async |job| say(format_args!("ran {job}")));
         let instance = Instance::<R> { process, services, streams, orders };
         instance.process.run_until(instance.serve()).await

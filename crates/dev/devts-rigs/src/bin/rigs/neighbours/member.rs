@@ -1,7 +1,7 @@
 //! The child processes of the rig: a server, and its callers.
 
-use devts::{Cluster, Context, Error, Event, Node, NodeId, Result};
 use devts::handlers::{Deferred, Reply};
+use devts::{Cluster, Context, Error, Event, Node, NodeId, Result};
 use devts_examples::say;
 use futures_util::future::{Either, join, join_all, select};
 use futures_util::{FutureExt, Stream, StreamExt, stream};
