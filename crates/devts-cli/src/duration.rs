@@ -17,3 +17,16 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
 pub(crate) fn parse_positive(text: &str) -> Result<Duration, String> {
     Some(parse(text)?).filter(|duration| !duration.is_zero()).ok_or_else(|| "expected a positive time".into())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::parse;
+
+    #[test]
+    fn times_have_a_unit_or_are_seconds() {
+        let millis =
+            ["90", "250ms", "1.5s", "2m", "2 min", "1h", "1d"].map(|text| parse(text).unwrap().as_millis());
+        assert_eq!(millis, [90_000, 250, 1500, 120_000, 120_000, 3_600_000, 86_400_000]);
+        assert!(["", "-1s", "soon", "inf", "nan", "1w"].iter().all(|text| parse(text).is_err()));
+    }
+}

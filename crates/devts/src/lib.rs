@@ -382,12 +382,9 @@ pub mod __private {
     pub use crate::start::by_name::handle_by_name;
     pub use crate::start::single::wait_for_unlisted_peers;
     pub use crate::sync::erased::ErasedFuture;
-    pub use crate::sync::feed::FeedQueue;
-    pub use crate::sync::ring::FeedRing;
     pub use crate::sync::scope::Scope;
     pub use crate::sync::yield_once;
     pub use crate::text::date::format_utc;
-    pub use crate::toolkit::detached::poll_detached;
     pub use crate::toolkit::disk::extend_join;
     pub use crate::toolkit::feed::{are_subscriptions_closed, buffered_weight, clear_buffer};
     pub use crate::toolkit::journal_time::record_time;

@@ -204,16 +204,3 @@ async fn check_name(queues: &RemoteQueues, name: &str, ambiguous_job: Option<&st
     note(format!("warning: queue {name:?} is new, so check that a worker uses this name.{others}"));
     Ok(())
 }
-
-#[cfg(test)]
-mod tests {
-    use super::duration;
-
-    #[test]
-    fn times_have_a_unit_or_are_seconds() {
-        let millis = ["90", "250ms", "1.5s", "2m", "2 min", "1h", "1d"]
-            .map(|text| duration(text).unwrap().as_millis());
-        assert_eq!(millis, [90_000, 250, 1500, 120_000, 120_000, 3_600_000, 86_400_000]);
-        assert!(["", "-1s", "soon", "inf", "nan", "1w"].iter().all(|text| duration(text).is_err()));
-    }
-}

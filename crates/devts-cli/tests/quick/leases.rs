@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 fn leases_can_be_listed_renumbered_and_forgotten() {
     let directory = Directory::new("cli-leases");
     let member =
-        Member::of(devts::join((), Store::on(devts::rt::directory(&directory.path()).unwrap())).expect(1));
+        Member::of(devts::join((), Store::on(devts::rt::directory(directory.path()).unwrap())).expect(1));
     let port = &member.port();
     let store = StoreHandle::from(member.node.clone());
     let work = store.lease("report").spawn(async |_lease| std::future::pending().await);
@@ -59,7 +59,7 @@ fn leases_can_be_listed_renumbered_and_forgotten() {
 fn shows_failed_runs_with_their_cause() {
     let directory = Directory::new("cli-runs");
     let member =
-        Member::of(devts::join((), Store::on(devts::rt::directory(&directory.path()).unwrap())).expect(1));
+        Member::of(devts::join((), Store::on(devts::rt::directory(directory.path()).unwrap())).expect(1));
     let port = &member.port();
     let schedule = StoreHandle::from(member.node.clone()).lease("report").schedule("* * * * * *", "UTC");
     schedule.unwrap().spawn(async |_lease, _due| Err(devts::Error::msg("the database is down")));

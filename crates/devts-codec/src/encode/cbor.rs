@@ -6,9 +6,8 @@ mod reader;
 mod scalar;
 pub(super) mod stream;
 
-use super::depth;
 use super::lossless::Lossless;
-use super::{CodecError, LimitedBuffer};
+use super::{CodecError, LimitedBuffer, depth};
 use cbor4ii::core::dec::Error as ReadError;
 use cbor4ii::core::enc::Write;
 use cbor4ii::serde::{DecodeError, EncodeError, Serializer};

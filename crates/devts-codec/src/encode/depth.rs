@@ -7,9 +7,8 @@ use serde::de::{
     DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 use std::cell::Cell;
-use std::fmt;
 use std::panic::resume_unwind;
-use std::thread;
+use std::{fmt, thread};
 
 /// The maximum nesting depth of a message. In a debug build, a type with 400 bytes of fields per level needs
 /// 600 KiB of stack at this depth, out of a thread's 2 MiB.

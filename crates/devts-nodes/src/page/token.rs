@@ -3,7 +3,7 @@
 use super::request::{header_text, loopback_host, parameter};
 use axum::extract::Request;
 use axum::http::{HeaderValue, header};
-use devts_store::internal::hash::hash_bytes;
+use devts_store::__private::hash::hash_bytes;
 use std::fmt::{self, Write};
 
 /// The name prefix of the cookie. A hash of the token is appended, because browsers send a host's cookies to

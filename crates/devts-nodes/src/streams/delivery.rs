@@ -4,9 +4,8 @@
 use super::backfill;
 use super::machine::History;
 use super::mirror::Mirror;
-use devts_store::__private::applied_index;
 use devts_store::__private::attempt::first;
-use devts_store::__private::urgent;
+use devts_store::__private::{applied_index, urgent};
 use devts_store::{StoreError, StoreHandle};
 use futures_util::FutureExt;
 use std::sync::Arc;

@@ -1,14 +1,13 @@
 //! `Streams`: starts the store of the streams, appends to them and subscribes to them.
 
-use super::backfill;
 use super::cursor::Cursor;
-use super::delivery;
 use super::error::StreamError;
 use super::log::StreamStats;
 use super::machine::{Command, History, Operation};
 use super::mirror::Mirror;
 use super::retention::{MESSAGE_MAX, NAME_MAX, Retention, SUBSCRIBED_MAX, TOTAL_MAX};
 use super::subscription::{Decoder, Subscription};
+use super::{backfill, delivery};
 use devts::__private::ErasedFuture;
 use devts::codecs::Codec;
 use devts::toolkit::{to_cbor, warn_throttled};

@@ -8,11 +8,14 @@ use super::store::{self, with_store};
 use super::watchers::WATCHED;
 use super::ways::{Operation, Way};
 use super::web::{KEYS, NUMBERS};
+use devts::errors::RequestError;
 use devts::toolkit::to_cbor;
 use devts::{Bytes, Channel, Result};
 use devts_fixtures::SECOND;
 use devts_fixtures::load::Outcome;
+use devts_fixtures::store::download;
 use devts_fixtures::store::workload::remote_outcome;
+use devts_store::StoreError;
 use std::sync::Arc;
 use std::time::Duration;
 use tower_sessions::Session;
@@ -81,7 +84,10 @@ impl Service {
             Way::RemotePush => outcome(self.client.queues.push(NUMBERS, &self.unique_number()).await),
             Way::RemoteWatch | Way::RemoteKvWatch => self.change_watched_key(way).await,
             Way::RemoteStream => outcome(self.client.streams.read::<u64>(NUMBERS, None).await),
-            Way::RemoteBackup => remote_outcome(download(store.clone()).await),
+            Way::RemoteBackup => remote_outcome(download(store.clone()).await.map_err(|error| match error {
+                RequestError::Busy { .. } => StoreError::Busy,
+                error => StoreError::Request(error.into()),
+            })),
             Way::Schedule => outcome(self.board.expect(Effect::RunCompleted).await),
             Way::Lease => outcome(self.board.expect(Effect::LeaseStep).await),
             _ => unreachable!("only an instance makes such a call"),

@@ -1,8 +1,7 @@
 //! The `Hello` frame that starts a link. Its first bytes distinguish devts from other protocols.
 
 use super::frame::Tag;
-use super::parts;
-use super::{DecodeError, Frame, common_version};
+use super::{DecodeError, Frame, common_version, parts};
 use crate::codec::{CodecError, Reader, put_bytes, put_life};
 use crate::config::MAX_NAME;
 use crate::id::{Life, NodeId};

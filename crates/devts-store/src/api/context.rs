@@ -3,8 +3,9 @@
 use super::node::Store;
 use crate::machine::Machine;
 use crate::server::context::{AnyValue, Callback, ErasedContext, ErasedHandle, Handle, Periodic};
+use devts::__private::{check_can_wait, post_turn};
 use devts::errors::TurnError;
-use devts::{Context, NodeHandle, NodeId, toolkit};
+use devts::{Context, NodeHandle, NodeId};
 use futures_util::future::BoxFuture;
 use std::time::Duration;
 
@@ -40,10 +41,10 @@ impl<M: Machine> ErasedHandle for NodeHandle<Store<M>> {
     }
 
     fn check_can_wait(&self) -> Result<(), TurnError> {
-        toolkit::check_can_wait(self)
+        check_can_wait(self)
     }
 
     fn post(&self, turn: Callback<()>) {
-        toolkit::post_turn(self, move |store, cx| turn(&mut store.server(), cx));
+        post_turn(self, move |store, cx| turn(&mut store.server(), cx));
     }
 }

@@ -14,13 +14,12 @@ use crate::server::{Checked, Server};
 use crate::storage::archive::{STORE, is_store_kind};
 use devts::handlers::Events;
 use devts::membership::PeerEvent;
-use devts::rt::{self, Disk};
+use devts::rt::Disk;
 use devts::{Context, Process, Result};
 use std::borrow::BorrowMut;
 use std::fmt;
-use std::io;
 use std::marker::PhantomData;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 

@@ -15,6 +15,7 @@
 pub(crate) mod abandoned_runs;
 mod acquire;
 mod admin;
+mod ledger;
 pub(crate) mod renew;
 
 use crate::client::{Client, TIMEOUT};

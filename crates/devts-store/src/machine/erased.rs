@@ -2,9 +2,8 @@
 
 use super::filter::Field;
 use super::format::{decode, visit_names};
-use super::state_codec;
 use super::state_writer::write_in_memory;
-use super::{At, Machine};
+use super::{At, Machine, state_codec};
 use crate::storage::archive::STORE;
 use crate::storage::blob::Blob;
 use crate::support::sync::lock;

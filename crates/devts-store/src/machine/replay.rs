@@ -1,7 +1,6 @@
 //! Rebuilds a state from a stored base and the commands after it. This is slow for a large state, so it runs
 //! on a blocking thread.
 
-use super::At;
 use super::base::EncodedState;
 use super::envelope::Envelope;
 use super::erased::{AnyMachine, AnyReply, MachineType};
@@ -10,12 +9,12 @@ use super::field_set::FieldSet;
 use super::fields::FieldUsage;
 use super::filter::Field;
 use super::format::{catch, guard, is_missing_field, panicked};
-use super::head;
 use super::loan::LendableState;
 use super::occurrences::decode_with_fields;
 use super::state_writer::{encoded_len, write_state};
 use super::stored_sample::StoredSample;
 use super::timers::{PendingTimers, Refusals};
+use super::{At, head};
 use crate::format::head::BaseContents;
 use crate::storage::encoded::{BaseState, EncodedMachine, freed_in_steps};
 use crate::storage::scratch::Scratch;

@@ -5,7 +5,6 @@
 
 mod clock;
 mod conflict;
-mod ledger;
 mod recorded_attempt;
 pub(crate) mod reservation;
 mod scheduler;

@@ -1,4 +1,4 @@
-//! Helpers that know nothing of Raft. The nodes of `devts-nodes` use them too, through `crate::internal`.
+//! Helpers that know nothing of Raft. The nodes of `devts-nodes` use them too, through `crate::__private`.
 
 #![allow(missing_docs, reason = "most items are public only for `devts-nodes`")]
 

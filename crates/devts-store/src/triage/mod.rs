@@ -12,6 +12,7 @@ pub(crate) mod shortage;
 pub(crate) mod skips;
 pub(crate) mod trace;
 
+use crate::support::logging::LOG_TARGET;
 use devts::rt::Disk;
 use failures::Failures;
 use shortage::Shortage;

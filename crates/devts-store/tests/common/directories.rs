@@ -20,5 +20,5 @@ impl Drop for Directory {
 
 /// Returns a builder for a single-node store.
 pub(crate) fn start(directory: &Path) -> Builder<Store> {
-    devts::join((), Store::on(devts::rt::directory(&directory).unwrap())).expect(1)
+    devts::join((), Store::on(devts::rt::directory(directory).unwrap())).expect(1)
 }

@@ -10,7 +10,6 @@ use devts_fixtures::{SECOND, logs};
 use devts_store::{At, Machine, RemoteStore, StoreError, StoreHandle};
 use futures_util::future::{join3, try_join, try_join_all};
 use serde::{Deserialize, Serialize};
-use std::future::pending;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 

@@ -1,9 +1,8 @@
 //! Tests of state machines with mixed binaries, and of their size limits, in virtual time.
 
-use devts::FeedItem;
-use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{self, Fault, MachineId, block_on};
+use devts::{FeedItem, Result};
 use devts_fixtures::store::download;
 use devts_fixtures::store::hosts::{start_all, with_hosts};
 use devts_fixtures::store::machines::{Order, Stock};

@@ -1,8 +1,7 @@
 //! Tests of what other nodes can see of a `Store`: its leader and voters, its gauges, its leases and its map.
 
-use devts::FeedItem;
 use devts::sim::{Faults, Run, Shared, Sim, seeds};
-use devts::{NodeHandle, NodeId, Result};
+use devts::{FeedItem, NodeHandle, NodeId, Result};
 use devts_fixtures::nodes::Quiet;
 use devts_fixtures::store::stores::start;
 use devts_store::{RemoteStore, Status, Store, StoreHandle, status};

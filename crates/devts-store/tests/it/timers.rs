@@ -1,9 +1,8 @@
 //! Tests that the timers of a state machine fire exactly once and on time, in simulated clusters.
 
-use devts::FeedItem;
-use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{self, Fault, Faults, MachineId, Run, Shared, Sim, seeds};
+use devts::{FeedItem, Result};
 use devts_fixtures::disks::wipe;
 use devts_fixtures::store::download;
 use devts_fixtures::store::hosts::{start, start_all, start_in, stop_all, with_hosts};

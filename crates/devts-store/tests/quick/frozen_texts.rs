@@ -8,7 +8,7 @@ use devts::{Error, Event, Node, NodeId, Result};
 use devts_fixtures::SECOND;
 use devts_fixtures::nodes::Script;
 use devts_fixtures::store::hosts::with_hosts;
-use devts_store::__private::{Effect, MachineCallError, call_machine};
+use devts_store::__private::{Effect, call_machine};
 use devts_store::{RemoteStore, Status, StoreError};
 use serde::{Deserialize, Serialize};
 
@@ -119,20 +119,20 @@ fn overloaded_store_is_reported_as_busy() {
     with_hosts(1, async |world, hosts| {
         let clients = start(world, hosts, BUSY).await?;
         let result = clients.of_any_node.apply("machine", Bytes::new()).await;
-        assert_eq!(result, Err(RequestError::Busy { to: clients.failing_node }));
+        assert_eq!(result, Err(StoreError::Busy));
         Ok(())
     });
 }
 
 #[test]
-fn caller_reads_the_wording_of_its_own_release() {
-    let full = format!("{} [code: not-applied]", StoreError::StorageFull);
+fn caller_gets_a_known_error_with_its_type_and_any_other_as_text() {
     let unlisted = "any other error [code: indeterminate]";
-    for (sent, expected) in [(STORAGE_FULL, full.as_str()), (unlisted, unlisted)] {
+    for (sent, known) in [(STORAGE_FULL, Some(StoreError::StorageFull)), (unlisted, None)] {
         with_hosts(1, async |world, hosts| {
             let clients = start(world, hosts, sent).await?;
             let result = clients.of_failing_node.apply("machine", Bytes::new()).await;
-            assert_eq!(result, Err(RequestError::Remote { to: clients.failing_node, text: expected.into() }));
+            let as_text = RequestError::Remote { to: clients.failing_node, text: sent.into() };
+            assert_eq!(result, Err(known.clone().unwrap_or(StoreError::Request(as_text.into()))));
             Ok(())
         });
     }
@@ -144,7 +144,7 @@ fn node_that_needs_an_upgrade_is_identified() {
         with_hosts(1, async |world, hosts| {
             let clients = start(world, hosts, text).await?;
             let result = call_machine(&clients.of_failing_node, "machine", Effect::Read, Bytes::new()).await;
-            assert_eq!(result, Err(MachineCallError::Outdated(named.unwrap_or(clients.failing_node))));
+            assert_eq!(result, Err(StoreError::NotYet { node: named.unwrap_or(clients.failing_node) }));
             Ok(())
         });
     }

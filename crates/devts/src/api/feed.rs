@@ -6,7 +6,7 @@ use crate::message::bytes::with_shared_source;
 use crate::message::event::{Event, Older};
 use crate::node_core::Core;
 use crate::queues::subscribers::Encoded;
-use crate::sync::feed::{FeedItem, FeedQueue};
+use crate::sync::feed::FeedItem;
 use crate::sync::ring::FeedRing;
 use devts_codec::encode::DecodeError;
 use devts_rt::BoxFuture;
@@ -56,21 +56,13 @@ enum End {
 
 type Synced = Pin<Box<dyn Future<Output = bool> + Send>>;
 
-/// Polls for the next item. See [`FeedQueue::poll_next`], and the same method of a ring's reader.
+/// Polls for the next item. See the method `poll_next` of a ring's reader.
 pub(crate) type Source<T> =
     Box<dyn FnMut(u64, &Context<'_>) -> Poll<Result<Option<FeedItem<T>>, u64>> + Send + Sync>;
 
 impl<T> Feed<T> {
-    /// Creates a feed that reads from `queue`. Once `cluster` is set, each item is held back until that node
-    /// has persisted its preceding writes.
-    pub(crate) fn from_queue(queue: Arc<FeedQueue<T>>, cluster: Arc<OnceLock<Cluster>>) -> Feed<T>
-    where
-        T: Send + 'static,
-    {
-        Feed::new(Box::new(move |last, cx| queue.poll_next(last, cx)), cluster)
-    }
-
-    /// Like [`Feed::from_queue`], for a new subscriber of `ring`.
+    /// Creates a feed for a new subscriber of `ring`. Once `cluster` is set, each item is held back until that
+    /// node has persisted its preceding writes.
     pub(crate) fn from_ring(ring: &Arc<FeedRing<T>>, cluster: Arc<OnceLock<Cluster>>) -> Feed<T>
     where
         T: Clone + Send + Sync + 'static,

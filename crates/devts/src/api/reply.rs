@@ -275,7 +275,7 @@ impl<R: Serialize> Reply<R> {
     /// Responds with an error, which the requester receives as text.
     pub fn fail(self, error: impl Into<Error>) {
         if let Some(replier) = self.replier {
-            self.scope.enter(|| replier.refuse(Outcome::Remote, &error.into().line()));
+            self.scope.enter(|| replier.refuse(Outcome::Remote, &crate::error::line(error.into().as_ref())));
         }
     }
 }

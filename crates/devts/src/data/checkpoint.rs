@@ -1,7 +1,6 @@
 //! Writes a checkpoint of a journal and removes the segments that it replaces.
 
-use super::directory::Locked;
-use super::directory::create_with;
+use super::directory::{Locked, create_with};
 use super::format::{FRAME, Header, MAX_PAYLOAD, checksum, head};
 use super::names::{number, state_name};
 use devts_rt::{Disk, File, PacedWriter};

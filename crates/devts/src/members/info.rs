@@ -8,7 +8,6 @@ use bytes::Bytes;
 use devts_codec::encode::{self, CodecError, EncodeError};
 use devts_codec::schema::{self, Layout};
 use devts_proto::NodeId;
-use devts_proto::claim::Claim;
 use devts_proto::config::MAX_INFO;
 use devts_proto::sorted::SortedMap;
 use serde::{Serialize, de::DeserializeOwned};

@@ -63,7 +63,7 @@ impl<T, R> Named<T, R> {
     /// Fails if the name is invalid, or if the process has already used 65,535 distinct names.
     pub fn new(name: &str, value: T) -> Result<Named<T, R>> {
         let known = definitions::is_name(name).then(|| intern(name)).flatten();
-        let name = known.ok_or_else(|| Error::msg(BadName(name)))?;
+        let name = known.ok_or_else(|| Error::msg(BadName(name).to_string()))?;
         Ok(Named { name, version: 1, value, reply: PhantomData })
     }
 

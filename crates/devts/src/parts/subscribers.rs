@@ -6,7 +6,6 @@ use crate::node_core::Core;
 use crate::sync::feed::FeedItem;
 use crate::sync::lock;
 use crate::sync::ring::FeedRing;
-use crate::toolkit::feed_from_ring;
 use futures_util::StreamExt;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -88,7 +87,7 @@ impl<T: Clone + Send + Sync + 'static> Subscribers<T> {
             Topic { ring, subscribers: 0 }
         });
         entry.subscribers += 1;
-        let feed = feed_from_ring(&entry.ring, Arc::default());
+        let feed = Feed::from_ring(&entry.ring, Arc::default());
         Subscriber { feed, topic, subscribers: self.clone(), slice: Slice::default() }
     }
 

@@ -20,7 +20,7 @@ pub enum FeedItem<T> {
 ///
 /// When the queue is full, the oldest items are dropped and the subscriber receives [`FeedItem::Lagged`].
 #[derive(Debug)]
-pub struct FeedQueue<T> {
+pub(crate) struct FeedQueue<T> {
     waiting: Mutex<QueueState<T>>,
     bound: usize,
 }
@@ -47,14 +47,14 @@ impl<T> QueueState<T> {
 
 impl<T> FeedQueue<T> {
     /// Creates a queue with a capacity of `bound` bytes. A single larger item is still accepted.
-    pub fn new(bound: usize) -> FeedQueue<T> {
+    pub(crate) fn new(bound: usize) -> FeedQueue<T> {
         let waiting =
             QueueState { before: 0, entries: VecDeque::new(), bytes: 0, closed: false, waker: None };
         FeedQueue { waiting: Mutex::new(waiting), bound }
     }
 
     /// Appends an item that counts as `bytes` bytes. Returns how many older items were dropped to fit it.
-    pub fn push(&self, item: T, bytes: usize) -> u64 {
+    pub(crate) fn push(&self, item: T, bytes: usize) -> u64 {
         let mut waiting = lock(&self.waiting);
         let mut dropped = 0;
         let mut missed = 0;
@@ -82,7 +82,8 @@ impl<T> FeedQueue<T> {
     }
 
     /// Reports to the subscriber that `count` items are missing at this point, as [`FeedItem::Lagged`].
-    pub fn skip(&self, count: u64) {
+    #[cfg(test)] // the tests of the ring use this queue as their model
+    pub(crate) fn skip(&self, count: u64) {
         let mut waiting = lock(&self.waiting);
         match waiting.entries.back_mut() {
             Some((FeedItem::Lagged(missed), _)) => *missed += count,
@@ -93,7 +94,7 @@ impl<T> FeedQueue<T> {
 
     /// Closes the feed. Queued items can still be read. Merely dropping the sender's reference to the queue
     /// does not close it.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         let mut waiting = lock(&self.waiting);
         waiting.closed = true;
         wake(waiting);

@@ -7,8 +7,10 @@
 
 use devts::stats::{NodeCounters, Stats, StatsError};
 use devts::why::{Why, WhyError};
-use devts::{codecs::*, errors::*, handlers::*, membership::*, operations::*};
-use devts::{data, remote, security::*, settings::*, stats, why, *};
+use devts::{
+    codecs::*, data, errors::*, handlers::*, membership::*, operations::*, remote, security::*, settings::*,
+    stats, why, *,
+};
 use devts_fixtures::nodes::Quiet;
 use serde::{Deserialize, Serialize};
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -72,9 +74,8 @@ fn futures_of_a_node(node: &NodeHandle<Quiet>, id: NodeId) {
     send(node.echo(id, Bytes::default()));
 }
 
-fn futures_of_a_turn(cx: &Context<Quiet>, app: &channel: &Channel<u8, u8>) {
+fn futures_of_a_turn(cx: &Context<Quiet>, channel: &Channel<u8, u8>) {
     send(cx.unblock(|| 1));
-    send(app.unblock(|| 1));
     send_sync(channel.send(1));
     send_sync(channel.recv());
 }

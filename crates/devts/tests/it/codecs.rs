@@ -152,15 +152,16 @@ struct Notes(Vec<u8>);
 
 #[devts::node("notes")]
 impl Node for Notes {
-#[on] fn note(&mut self, Note { number }: Note) -> (u8, String) { self.0.push(number); (number, format!("{:?}", self.0)) }
+    #[on]
+    fn note(&mut self, Note { number }: Note) -> (u8, String) {
+        self.0.push(number);
+        (number, format!("{:?}", self.0))
+    }
 }
 
 /// A reply is encoded with the same codec as its request.
 async fn a_newer_version_may_have_another_codec(runtime: ArcRuntime) {
-    let app = devts::join((), Notes(Vec::new()))
-        .runtime(runtime.clone())
-        .await
-        .unwrap();
+    let app = devts::join((), Notes(Vec::new())).runtime(runtime.clone()).await.unwrap();
     let other =
         devts::join(app.address(), Old::default()).runtime(runtime.clone()).must_join().await.unwrap();
     assert_eq!(other.request(app.id(), Note1(1)).await.unwrap(), (1, "[1]".into()));
@@ -270,7 +271,10 @@ struct Steps(u8);
 
 #[devts::node("steps")]
 impl Node for Steps {
-#[on] fn step(&mut self, _: Step) { self.0 += 1; }
+    #[on]
+    fn step(&mut self, _: Step) {
+        self.0 += 1;
+    }
 }
 
 /// The sender must get an error, because the receivers would otherwise decode a different value.
@@ -429,7 +433,10 @@ struct Lines;
 
 #[devts::node("lines")]
 impl Node for Lines {
-#[on] fn line(&mut self, line: Line) -> Line { Line { note: line.note.replace('x', ""), ..line } }
+    #[on]
+    fn line(&mut self, line: Line) -> Line {
+        Line { note: line.note.replace('x', ""), ..line }
+    }
 }
 
 async fn values_that_omit_a_required_field_are_not_sent(runtime: ArcRuntime) {

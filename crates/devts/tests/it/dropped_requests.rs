@@ -1,9 +1,9 @@
 //! Tests that a request whose future is dropped gives back what it holds at its peer. Runs in virtual time.
 
 use devts::errors::RequestError;
+use devts::handlers::{Deferred, Reply};
 use devts::sim::{Fault, World};
 use devts::{Context, Event, Node, NodeHandle};
-use devts::handlers::{Deferred, Reply};
 use devts_fixtures::load::{Outcome, offer};
 use devts_fixtures::{HOUR, SECOND, with_world};
 use futures_util::future::{join, join_all, select};

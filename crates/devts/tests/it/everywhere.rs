@@ -223,9 +223,16 @@ struct Picky;
 
 #[devts::node("sum")]
 impl Node for Picky {
-#[on] fn note(&mut self, _: Note<u8>) {}
+    #[on]
+    fn note(&mut self, _: Note<u8>) {}
 
-#[on] fn change(&mut self, change: Change) -> Result { match change { Change::Add(_) => Ok(()), _ => Err(Error::msg("refused")) } }
+    #[on]
+    fn change(&mut self, change: Change) -> Result {
+        match change {
+            Change::Add(_) => Ok(()),
+            _ => Err(Error::msg("refused")),
+        }
+    }
 }
 
 async fn failed_or_undecodable_event_does_not_confirm(runtime: ArcRuntime) {
@@ -240,9 +247,7 @@ async fn failed_or_undecodable_event_does_not_confirm(runtime: ArcRuntime) {
 struct Deaf;
 
 #[devts::node("sum")]
-impl Node for Deaf {
-
-}
+impl Node for Deaf {}
 
 async fn member_without_a_handler_does_not_confirm(runtime: ArcRuntime) {
     let [first] = sums(&runtime).await;

@@ -8,11 +8,11 @@ mod common;
 
 mod admission;
 mod advertised_names;
-mod by_name;
 mod auto_address;
 mod auto_traits;
 mod bad_data;
 mod bulk_data;
+mod by_name;
 mod certificates;
 mod channel_ends;
 mod codecs;

@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 on_every_runtime!(
+    #[ignore = "slow"]
+    handlers_get_an_error_instead_of_waiting_for_capacity,
     ; not in a simulation:
     node_that_keeps_sending_to_itself_does_not_starve_other_tasks: "virtual time does not pass while a task is always ready",
     timer_with_zero_interval_does_not_block_shutdown: "virtual time does not pass while a task is always ready",
@@ -62,3 +64,37 @@ async fn timer_with_zero_interval_does_not_block_shutdown(runtime: ArcRuntime) {
     stop([stepping, other]).await;
 }
 
+#[derive(Serialize, Deserialize, Event)]
+#[event("test.more")]
+struct More(Vec<u8>);
+
+/// Doubles the number of its messages, until the buffer is full and has refused a hundred.
+struct Doubling {
+    refused: Arc<AtomicUsize>,
+}
+
+#[devts::node("doubling")]
+impl Node for Doubling {
+    #[on]
+    fn more(&mut self, More(body): More, cx: &mut Context<Self>) {
+        for _ in 0..if self.refused.load(SeqCst) < 100 { 2 } else { 0 } {
+            let more = cx.send(cx.id(), More(body.clone()));
+            self.refused.fetch_add(usize::from(more.is_err()), SeqCst);
+        }
+    }
+
+    #[on]
+    fn count(&mut self, _: Count) -> u64 {
+        1
+    }
+}
+
+async fn handlers_get_an_error_instead_of_waiting_for_capacity(runtime: ArcRuntime) {
+    let refused = Arc::new(AtomicUsize::new(0));
+    let node = devts::join((), Doubling { refused: refused.clone() }).runtime(runtime.clone()).await.unwrap();
+    node.send(node.id(), More(vec![0; 64 << 10])).await.unwrap();
+    until(&runtime, async || refused.load(SeqCst) >= 100).await;
+    let count = node.request(node.id(), Count).timeout(Duration::from_secs(60)); // queued last
+    assert_eq!(count.await, Ok(1));
+    node.stop().await.unwrap();
+}

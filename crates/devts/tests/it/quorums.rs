@@ -1,9 +1,9 @@
 //! Tests `request_quorum` with slow, failing and absent replicas. Runs in virtual time.
 
 use devts::errors::RequestError;
+use devts::handlers::Deferred;
 use devts::sim::World;
 use devts::{Bytes, Context, Error, Event, Node, NodeHandle, NodeId, Result};
-use devts::handlers::Deferred;
 use devts_fixtures::load::{Outcome, offer};
 use devts_fixtures::{SECOND, with_world};
 use futures_util::future::join;

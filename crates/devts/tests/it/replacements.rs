@@ -3,8 +3,8 @@
 mod direct_changes;
 
 use crate::common::workers::{Worker, worker};
-use devts::sim::{Fault, Machine, World};
 use devts::__private::backup::{BackupRequest, BackupResponse, Generation, Mode};
+use devts::sim::{Fault, Machine, World};
 use devts::{Context, Event, Node, NodeHandle};
 use devts_fixtures::{SECOND, with_world};
 use serde::{Deserialize, Serialize};

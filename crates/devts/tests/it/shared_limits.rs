@@ -1,9 +1,9 @@
 //! Tests that one party cannot use up a limit that it shares with others. Runs in virtual time.
 
+use devts::__private::backup::{BackupRequest, BackupResponse};
 use devts::rt::Runtime;
 use devts::security::Keyring;
 use devts::sim::World;
-use devts::__private::backup::{BackupRequest, BackupResponse};
 use devts::{Node, NodeHandle};
 use devts_fixtures::{SECOND, with_world};
 

@@ -1,8 +1,8 @@
 //! Tests stop guards, and the propagation of errors to `main`.
 
 use crate::common::{ArcRuntime, Ledger, ledger};
-use devts::errors::StopError;
 use devts::Process;
+use devts::errors::StopError;
 use devts_fixtures::SECOND;
 use futures_util::future::join;
 use std::future::{pending, ready};

@@ -1,8 +1,8 @@
 //! Tests that CPU-bound handlers yield on a single-threaded runtime, where the driver and its heartbeats
 //! share their thread. Runs in virtual time, which each handler advances.
 
-use devts::{Event, Node};
 use devts::rt::{BoxFuture, Runtime, Transport};
+use devts::{Event, Node};
 use devts_fixtures::{forward, with_world};
 use devts_sim::Machine;
 use futures_util::future::select;
@@ -52,27 +52,24 @@ struct Worker(Busy);
 
 #[devts::node("busy")]
 impl Node for Worker {
-#[on] fn work(&mut self, Work(time, _): Work) { self.0.worked.fetch_add(time.into(), SeqCst); }
+    #[on]
+    fn work(&mut self, Work(time, _): Work) {
+        self.0.worked.fetch_add(time.into(), SeqCst);
+    }
 }
 
 struct Emitter;
 
 #[devts::node("emitter")]
-impl Node for Emitter {
-
-}
+impl Node for Emitter {}
 
 /// Handles one event per entry of `times`, and returns the longest time without a yield, in milliseconds.
 fn longest_wait(times: &[u32], to_itself: bool) -> u64 {
     with_world(1, async |world| {
         let machine = world.machine("n1");
         let busy = Busy { machine: machine.clone(), worked: Arc::default(), longest: Arc::default() };
-        let node = devts::join((), Worker(busy.clone()))
-            .runtime(busy.clone())
-            .await
-            .unwrap();
-        let emitter =
-            devts::join(node.address(), Emitter).must_join().runtime(machine);
+        let node = devts::join((), Worker(busy.clone())).runtime(busy.clone()).await.unwrap();
+        let emitter = devts::join(node.address(), Emitter).must_join().runtime(machine);
         let emitter = emitter.await.unwrap();
         for time in times {
             match to_itself {

@@ -5,7 +5,7 @@ use devts::rt::Runtime;
 use devts::sim::{Fault, Machine, Shared, World};
 use devts_fixtures::SECOND;
 use devts_fixtures::disks::wipe;
-use devts_nodes::creation::{Init, Initialized};
+use devts_nodes::__private::creation::{Init, Initialized};
 use devts_shards::placement::Placement;
 use devts_shards::shards::Shards;
 use devts_store::status;

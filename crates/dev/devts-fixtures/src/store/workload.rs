@@ -2,7 +2,6 @@
 
 use super::stores::checked;
 use crate::load::Outcome;
-use devts::errors::RequestError;
 use devts::sim::{Faults, Place, Run, Shared, Sim, seeds};
 use devts::{Builder, Result};
 use devts_store::{Machine, RemoteStore, Store, StoreError};
@@ -74,10 +73,10 @@ pub fn outcome<T>(result: std::result::Result<T, StoreError>) -> Outcome {
 }
 
 /// Like [`outcome`], for a call of a [`RemoteStore`].
-pub fn remote_outcome<T>(result: std::result::Result<T, RequestError>) -> Outcome {
+pub fn remote_outcome<T>(result: std::result::Result<T, StoreError>) -> Outcome {
     match result {
         Ok(_) => Outcome::Served,
-        Err(RequestError::Busy { .. }) => Outcome::Busy,
+        Err(StoreError::Busy) => Outcome::Busy,
         Err(error) if RemoteStore::may_have_happened(&error) => Outcome::Unknown,
         Err(_) => Outcome::OtherError,
     }

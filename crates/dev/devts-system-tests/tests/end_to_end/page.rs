@@ -260,7 +260,7 @@ impl Instance {
         let node = runtime.block_on(process.join(Visitor).bind(port).into_future()).unwrap();
         let kv = runtime.block_on(process.join(Kv::default()).into_future()).unwrap();
         runtime
-            .block_on(process.join(Store::on(devts::rt::directory(&store).unwrap())).expect(1).into_future())
+            .block_on(process.join(Store::on(devts::rt::directory(store).unwrap())).expect(1).into_future())
             .unwrap();
         Instance { runtime, node, kv }
     }

@@ -28,7 +28,7 @@ fn dead_letters_are_shown_retried_and_deleted_on_a_phone() {
     let Some(browser) = Browser::start() else { return };
     let directory = Directory::new("page-dead-letters");
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let store = Store::on(devts::rt::directory(&directory.path()).unwrap()).machine::<Queues>();
+    let store = Store::on(devts::rt::directory(directory.path()).unwrap()).machine::<Queues>();
     let node = runtime.block_on(async { devts::join((), store).expect(1).await }).unwrap();
     let queues = QueuesHandle::from(node.clone());
     let queue = queues.queue::<String>("mail/out").max_attempts(1);

@@ -269,12 +269,12 @@ impl Opened {
         if self.has_lost_log {
             let text = "this node's disk holds less than it had acknowledged: its Raft log is empty. The node \
                         continues as a new one. Check the disk";
-            log_line(cx, Level::Warn, "devts", text);
+            log_line(cx, Level::Warn, text);
         }
         if self.is_replay_unchecked {
             let text = "this node replays its last commands because it was not stopped gracefully. The type of the \
                         state has changed since, so it cannot check that this gives the same state";
-            log_line(cx, Level::Warn, "devts", text);
+            log_line(cx, Level::Warn, text);
         }
         let summary = match &self.contents {
             Ok(Contents::Nothing) => {
@@ -292,7 +292,7 @@ impl Opened {
         if !path.as_os_str().is_empty() {
             let disk = self.journal.identity().disk;
             let text = format!("data in {}: {summary}, on the disk {disk:016x}", path.display());
-            log_line(cx, Level::Info, "devts", text);
+            log_line(cx, Level::Info, text);
         }
     }
 }

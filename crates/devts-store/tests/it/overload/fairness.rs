@@ -8,6 +8,7 @@ use devts_fixtures::SECOND;
 use devts_fixtures::cpu::compute;
 use devts_fixtures::disks::{hang_once, set_sync_time};
 use devts_fixtures::load::{Outcome, offer};
+use devts_fixtures::store::download;
 use devts_fixtures::store::hosts::with_hosts;
 use devts_fixtures::store::ledger::COSTLY;
 use devts_fixtures::store::workload::{outcome, remote_outcome};

@@ -4,7 +4,6 @@ use super::assert_survives_rush;
 use super::disk_machine::{CAPACITY, start};
 use crate::disk_machine::leader;
 use bytes::Bytes;
-use devts::errors::RequestError;
 use devts::sim::{Fault, Machine};
 use devts::toolkit::to_cbor;
 use devts::{Process, Result};
@@ -14,7 +13,7 @@ use devts_fixtures::load::{Outcome, offer};
 use devts_fixtures::store::hosts::with_hosts;
 use devts_fixtures::store::ledger::COSTLY;
 use devts_fixtures::store::workload::remote_outcome;
-use devts_store::{RemoteStore, status};
+use devts_store::{RemoteStore, StoreError, status};
 use futures_util::future::{join, join_all, try_join_all};
 use std::cell::RefCell;
 
@@ -60,8 +59,10 @@ fn rush_neither_moves_a_client_back_and_forth_nor_multiplies_its_calls() {
             let refusers = RefCell::new(Vec::new());
             let add = async |_| {
                 let result = store.apply("ledger", to_cbor(&Bytes::from(COSTLY)).unwrap().into()).await;
-                if let Err(RequestError::Busy { to }) = result {
-                    refusers.borrow_mut().push(to);
+                if result == Err(StoreError::Busy) {
+                    let peers = store.cluster().stats().await.unwrap().peers;
+                    let with_most_calls = peers.iter().max_by_key(|peer| peer.calls);
+                    refusers.borrow_mut().extend(with_most_calls.map(|peer| peer.node));
                 }
                 remote_outcome(result)
             };

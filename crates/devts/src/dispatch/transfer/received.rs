@@ -171,7 +171,10 @@ impl Dispatch {
 
     /// Logs that the `restore` or `merge` hook has rejected a snapshot.
     pub(in crate::dispatch) fn refuse(&self, from: NodeId, result: Option<Result<(), Error>>) {
-        let text = format!("cannot apply the state of node {from}: {}", failure(result).line());
+        let text = format!(
+            "cannot apply the state of node {from}: {}",
+            crate::error::line(failure(result).as_ref())
+        );
         self.core.log_problem(Level::Warn, "devts::node", "state", text);
     }
 }

@@ -12,11 +12,10 @@ use crate::runtimes::NoRuntime;
 use devts_proto::NodeId;
 use devts_proto::engine::Refusal;
 use std::error::Error as StdError;
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
+use std::{fmt, io};
 
 /// An error from [`Process::join`](crate::Process::join) or [`join`](crate::join). After a failed join, none
 /// of the node's tasks are running, and its port is released unless other nodes of its process use it.

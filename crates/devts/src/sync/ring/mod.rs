@@ -19,7 +19,7 @@ use std::task::{Context, Poll, Waker, ready};
 /// the capacity loses the oldest items and receives [`FeedItem::Lagged`], which does not affect the other
 /// subscribers. Subscribing and unsubscribing take constant time.
 #[derive(Debug)]
-pub struct FeedRing<T>(Mutex<Shared<T>>);
+pub(crate) struct FeedRing<T>(Mutex<Shared<T>>);
 
 #[derive(Debug)]
 struct Shared<T> {
@@ -55,14 +55,14 @@ impl<T> FeedRing<T> {
     ///
     /// A subscriber takes small items out of the ring in batches of up to `bound / 256` bytes. The items of
     /// its current batch count as read, so they are not dropped.
-    pub fn new(bound: usize) -> FeedRing<T> {
+    pub(crate) fn new(bound: usize) -> FeedRing<T> {
         let batches = Batches::new(bound);
         FeedRing(Mutex::new(Shared { batches, waiting: Slab::new(), epoch: 0, is_closed: false }))
     }
 
     /// Appends an item that counts as `bytes` bytes. Returns how many older items were dropped to fit it,
     /// counting each item once for every subscriber that had not read it.
-    pub fn push(&self, item: T, bytes: usize) -> u64 {
+    pub(crate) fn push(&self, item: T, bytes: usize) -> u64 {
         self.extend([(item, bytes)])
     }
 
@@ -77,7 +77,7 @@ impl<T> FeedRing<T> {
 
     /// Reports to all current subscribers that `count` items are missing at this point, as
     /// [`FeedItem::Lagged`].
-    pub fn skip(&self, count: u64) {
+    pub(crate) fn skip(&self, count: u64) {
         let mut shared = lock(&self.0);
         shared.batches.skip(count);
         wake_all(shared);
@@ -85,7 +85,7 @@ impl<T> FeedRing<T> {
 
     /// Closes all current and future feeds. Buffered items can still be read. Merely dropping the sender's
     /// reference to the ring does not close it.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         let mut shared = lock(&self.0);
         shared.is_closed = true;
         wake_all(shared);
@@ -97,7 +97,7 @@ impl<T> FeedRing<T> {
     }
 
     /// Returns the number of subscribers that have not been dropped.
-    pub fn subscribers(&self) -> usize {
+    pub(crate) fn subscribers(&self) -> usize {
         lock(&self.0).batches.cursors()
     }
 

@@ -4,9 +4,9 @@ use super::nodes::{self, Probe, Settings};
 use super::plan::{DAY, Ending, Slot};
 use crate::common::record::share_cluster_id;
 use crate::common::with_day;
+use devts::rt::Runtime;
 use devts::sim::{Fault, Machine, World};
 use devts::{Builder, Cluster, Node, NodeId, Process};
-use devts::rt::Runtime;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

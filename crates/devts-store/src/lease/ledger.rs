@@ -16,7 +16,7 @@ impl Ledger {
     /// Commits the ledger, and retries transient errors for the duration of the lease.
     ///
     /// Fails with `LeaseLost` if another node has written the ledger since it was read.
-    pub(super) async fn save(&mut self, lease: &LeaseClient) -> Result<(), StoreError> {
+    pub(crate) async fn save(&mut self, lease: &LeaseClient) -> Result<(), StoreError> {
         let node = lease.store.node();
         let deadline = node.now() + lease.duration();
         let value = self.encode();
