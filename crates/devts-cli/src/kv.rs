@@ -57,7 +57,7 @@ enum Verb {
         /// does not exist. `Store` only
         #[arg(long, value_name = "VERSION")]
         if_version: Option<u64>,
-        /// Expire the key after this time: a number followed by `s`, `m`, `h` or `d`, for example 30m. `Kv`
+        /// Expire the key after this time, such as 90s, 30m, 2h or 7d. `Kv`
         /// only
         #[arg(long, value_name = "TIME", value_parser = duration::parse_positive, conflicts_with = "if_version")]
         ttl: Option<Duration>,

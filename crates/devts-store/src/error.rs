@@ -81,8 +81,8 @@ pub enum StoreError {
         /// The panic's message.
         message: String,
     },
-    /// The request of a [`RemoteStore`](crate::RemoteStore) has failed, or its node has sent an error that this
-    /// release does not know. See [`may_have_happened`](crate::RemoteStore::may_have_happened).
+    /// The request of a [`RemoteStore`](crate::RemoteStore) has failed, or its node has sent an error
+    /// only as text. See [`may_have_happened`](crate::RemoteStore::may_have_happened).
     Request(Box<RequestError>),
 }
 

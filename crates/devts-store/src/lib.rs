@@ -75,6 +75,13 @@
 //! `devts-nodes` builds job queues, streams and backups on this crate, and re-exports it as
 //! `devts_nodes::store`. The log target of a store is `devts::store`.
 //!
+//! # Feature flags
+//!
+//! | Feature | Enables |
+//! |---|---|
+//! | `cron` (default) | Schedules, and the time zone database that they need. |
+//! | `sim` | The module `kit`, which tests a [`DiskMachine`] in the simulator. |
+//!
 //! # The manual
 //!
 //! The manual is not part of the packages: you find it in the directory `docs` of the source repository. It

@@ -110,7 +110,7 @@
 //!
 //! | Method | Receivers | Guarantee |
 //! |---|---|---|
-//! | [`Cluster::emit`] | all other nodes | Exactly once, in order per emitter. Lost events are reported as a [`Gap`]. |
+//! | [`Cluster::emit`] | all other nodes | Exactly once, in order per emitter. Lost events are reported as a [`Gap`](handlers::Gap). |
 //! | [`Cluster::send`] | one node | At most once, in order. A failed delivery is reported. |
 //! | [`Cluster::request`] | one node | The handler runs at most once. The caller gets a reply or an error within the timeout. |
 //! | [`Cluster::open`] | one node | A bidirectional, ordered channel with flow control. |
@@ -297,9 +297,9 @@ pub mod errors {
 
 /// Types used by handlers and hooks.
 ///
-/// [`Reply`] and [`Deferred`] let a handler respond after it has returned. [`Gap`] and [`Rejected`] are
-/// passed to the hooks of [`Node`]. The remaining items are only needed to implement `Node` without the
-/// [`node`](macro@node) macro.
+/// [`Reply`](handlers::Reply) and [`Deferred`](handlers::Deferred) let a handler respond after it has
+/// returned. [`Gap`](handlers::Gap) and [`Rejected`](handlers::Rejected) are passed to the hooks of [`Node`].
+/// The remaining items are only needed to implement `Node` without the [`node`](macro@node) macro.
 pub mod handlers {
     pub use crate::api::events::Events;
     pub use crate::api::node::{Answer, Handler, IntoReply};
@@ -321,8 +321,8 @@ pub mod membership {
 
 /// Futures and handles returned by the methods of [`Cluster`] and [`Context`].
 ///
-/// You rarely need to name these types. Some of the futures have options, such as [`Emit::include_self`] and
-/// [`Request::timeout`].
+/// You rarely need to name these types. Some of the futures have options, such as
+/// [`Emit::include_self`](operations::Emit::include_self) and [`Request::timeout`](operations::Request::timeout).
 pub mod operations {
     pub use crate::api::channel::{ByteStream, Open};
     pub use crate::api::emit::Emit;

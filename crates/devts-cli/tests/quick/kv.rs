@@ -39,7 +39,7 @@ fn reads_and_writes_the_map() {
     text(&["kv", "put", one, "drinks/iced", "tea", "--ttl", "1s"]);
     assert_eq!(watch.wait_for("drinks"), "drinks/iced\ttea");
     assert_eq!(watch.wait_for("drinks"), "drinks/iced\tdeleted");
-    assert_eq!(failure(&["kv", "put", one, "drinks/iced", "tea", "--ttl", "1"]).0, 2);
+    assert_eq!(failure(&["kv", "put", one, "drinks/iced", "tea", "--ttl", "0"]).0, 2);
     assert_eq!(failure(&["kv", "get", one, "drinks/hot"]).0, 4);
     assert_eq!(failure(&["kv", "del", one, "drinks/hot"]).0, 4);
     watch.stop();

@@ -4,10 +4,11 @@
 //! needs no argument that a user could forget. Tasks that the handler spawns have no parent.
 
 use super::error::QueueError;
+use super::logging;
 use super::machine::job::{MANY_CHILDREN, MAX_CHILDREN};
 use super::report::JobId;
 use super::shared::Shared;
-use super::{logging, sip};
+use super::sip;
 use devts::Cluster;
 use devts_store::__private::sync::lock;
 use std::cell::RefCell;

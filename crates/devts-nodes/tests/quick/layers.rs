@@ -17,7 +17,6 @@ const LAYERS: &[&str] = &[
     "hub_handle",
     "kv::version",
     "kv::order",
-    "format::clock",
     "format::ttl",
     "format::version",
     "kv::context",
@@ -68,7 +67,6 @@ const LAYERS: &[&str] = &[
     "creation",
     "backup",
     "services",
-    "format::names",
 ];
 
 /// Files that belong to no layer: the lists of exports, and test code.
@@ -98,6 +96,6 @@ fn queue_imports_only_the_public_api_of_the_store() {
     ];
     for source in sources(&[]).iter().filter(|source| source.module[0] == "queue") {
         let is_helper = |import: &str| helpers.iter().any(|helper| import.starts_with(helper));
-        assert!(source.code.split("::__private::").skip(1).all(is_helper), "{:?}", source.module);
+        assert!(source.code.split("devts_store::__private::").skip(1).all(is_helper), "{:?}", source.module);
     }
 }

@@ -114,7 +114,7 @@ impl Reference {
         let mut instance = Standalone::open(&self.subject)?;
         let installed = instance.engine.install(records.iter().cloned().map(Ok).collect(), b"position");
         let state = installed.and_then(|()| instance.engine.state());
-        let state = state.map_err(|error| rule.broken(format!("cannot install a snapshot: {error:?}")))?;
+        let state = state.map_err(|error| rule.broken(format!("cannot install a snapshot: {error:#}")))?;
         self.check_state(version, &*state, rule)
     }
 

@@ -306,7 +306,7 @@ impl Replica {
     /// Checks the position, the state and the pinned snapshots after a successful `apply` or `install`.
     fn check_change(&mut self, reference: &Reference, call: Call, rule: Rule) -> Result {
         // The store would retry the call, which has succeeded, if it found `StorageFull` among the sources.
-        let fatal = |error: Error| Error::msg(format!("cannot read the result: {error:?}"));
+        let fatal = |error: Error| Error::msg(format!("cannot read the result: {error:#}"));
         let position = self.engine()?.applied().map_err(fatal)?;
         if position != self.current.position {
             return Err(
@@ -322,7 +322,7 @@ impl Replica {
                 Ok(false) => self.pinned.push(pinned),
                 Err(error) if self.excuses(&error) => {}
                 Err(error) => {
-                    return Err(Rule::PINNED.broken(format!("an earlier snapshot fails: {error:?}")));
+                    return Err(Rule::PINNED.broken(format!("an earlier snapshot fails: {error:#}")));
                 }
             }
         }

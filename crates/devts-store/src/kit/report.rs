@@ -63,7 +63,7 @@ pub(super) struct Violation {
 impl Violation {
     /// Returns the violation in `error`. Any other error is one that the machine had no reason to return.
     pub(super) fn of(error: &Error) -> Violation {
-        let unexpected = || Violation { rule: Rule::NO_ERROR, found: format!("{error:?}") };
+        let unexpected = || Violation { rule: Rule::NO_ERROR, found: format!("{error:#}") };
         error.downcast_ref().cloned().unwrap_or_else(unexpected)
     }
 }

@@ -27,7 +27,7 @@ pub(super) fn run(seeds: u64, subject: Subject) -> Result<BTreeMap<String, u64>>
         match Testbed::new(subject.clone(), Rng::new(sim.random()), coverage.clone()) {
             Ok(testbed) => define(sim, Arc::new(testbed)),
             // The simulator turns this into the failure that it returns.
-            Err(error) => panic!("cannot open and read a new instance of the machine: {error:?}"),
+            Err(error) => panic!("cannot open and read a new instance of the machine: {error:#}"),
         }
     });
     outcome.map_err(|failure| *failure)?;
@@ -67,7 +67,7 @@ fn supervise(run: &Run, testbed: Arc<Testbed>) {
     run.cluster().restart_if(move |node, error| {
         let has_reason = testbed.hosts[node].with(|host| host.may_stop || host.replica.has_lost_power());
         if !has_reason && !error.downcast_ref().is_some_and(JoinError::is_retryable) {
-            testbed.fail(node, "when it stopped", &Rule::RUNNING.broken(format!("{error:?}")));
+            testbed.fail(node, "when it stopped", &Rule::RUNNING.broken(format!("{error:#}")));
         }
         true
     });

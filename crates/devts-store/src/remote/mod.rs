@@ -80,9 +80,9 @@ const ROUND_TRIP_MARGIN: Duration = Duration::from_secs(2);
 ///
 /// # Errors
 ///
-/// A call fails with the same [`StoreError`] as on the store's node, or with [`StoreError::Request`] if the
-/// request to that node has failed. Use [`RemoteStore::may_have_happened`] to find out whether a failed
-/// write can be retried.
+/// A call fails with the [`StoreError`] of the store's node if that is `NoMajority`, `Unknown`, `Busy`,
+/// `Full`, `StorageFull`, `Invalid`, `NotYet` or `Stopped`. Any other failure is a [`StoreError::Request`].
+/// Use [`RemoteStore::may_have_happened`] to find out whether a failed write can be retried.
 ///
 /// # Cancel safety
 ///

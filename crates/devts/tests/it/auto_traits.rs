@@ -33,7 +33,7 @@ assert_types! { is_plain:
     DecodeError, Deferred<u8>, EmitError<Ping>, FeedItem<u8>, Gap, Incompatible, InfoError, Member,
     Membership, NodeCounters,
     MembershipEvent, Named<u8>, NotLoopback, OnMinority, OnPanic, Peer, PeerEvent, Profile, RequestError,
-    NoSecurity, SendError<Ping>, State<u8>, Stats, StatsError, StopError, TableError, TurnError, Unsent<Ping>,
+    NoSecurity, SendError<Ping>, Stats, StatsError, StopError, TableError, TurnError, Unsent<Ping>,
     View, Why, WhyError,
     data::Belongs, data::Found, data::Identity, data::Owner,
     remote::FactText, remote::HandledEvent, remote::KnownNode, remote::Name, remote::Names, remote::NodeState,

@@ -113,7 +113,7 @@ async fn main_returns_the_errors_of_other_crates(runtime: ArcRuntime) {
     async fn with_anyhow(runtime: ArcRuntime) -> anyhow::Result<()> {
         let process = devts::Process::new(()).with_runtime(runtime);
         process.join(Parser(0)).await?;
-        Ok(process.run_until(std::future::ready(())).await?)
+        process.run_until(std::future::ready(())).await
     }
     boxed(runtime.clone()).await.unwrap();
     with_anyhow(runtime).await.unwrap();

@@ -8,8 +8,6 @@ use devts::{Builder, Cluster, Config, Context, Error, Event, Node, NodeHandle, N
 use devts_fixtures::SECOND;
 use futures_util::future::{join, join_all, join3, try_join_all};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 in_virtual_time!(

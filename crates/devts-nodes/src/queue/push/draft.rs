@@ -3,10 +3,12 @@
 use super::target::Target;
 use crate::queue::error::QueueError;
 use crate::queue::header::{Header, Lane};
+use crate::queue::limits;
 use crate::queue::machine::command::{BatchJob, NewJob, OnConflict};
 use crate::queue::machine::state::millis;
 use crate::queue::parent::{Marks, Parent};
-use crate::queue::{limits, sip, trace};
+use crate::queue::sip;
+use crate::queue::trace;
 use devts::Cluster;
 use devts::errors::CodecError;
 use devts_store::__private::hash::hash_words;

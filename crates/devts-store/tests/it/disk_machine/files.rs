@@ -101,11 +101,10 @@ fn join_error_names_the_problem_of_the_directory_and_keeps_its_variant() {
         let _lock = directory(&hosts[0], "store").lock(".machine-lock")?;
         let error = Instance::start_expecting(&hosts[0], 1).await.err().unwrap();
         assert!(error.to_string().contains("another node uses the directory: stop it"), "{error}");
-        assert_eq!(format!("{error:?}"), error.to_string(), "the cause is printed once");
+        assert_eq!(format!("{error:#}"), error.to_string(), "the cause is printed once");
         assert!(!error.to_string().contains("hook"), "{error}");
         let Some(JoinError::Hook(cause)) = error.downcast_ref() else { panic!("{error:?}") };
         assert!(matches!(cause.downcast_ref(), Some(JoinError::Data { source: DataError::InUse, .. })));
-        assert_eq!(error.chain().filter(|cause| cause.is::<JoinError>()).count(), 2);
         Ok(())
     });
 }

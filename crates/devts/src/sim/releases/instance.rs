@@ -147,6 +147,9 @@ impl fmt::Display for Instance {
 
 /// Returns whether the error is one that a program leaves to its supervisor.
 fn needs_restart(error: &Error) -> bool {
+    if let Some(JoinError::Hook(error)) = error.downcast_ref() {
+        return needs_restart(error); // the chain leaves it out, because the message quotes it
+    }
     error.chain().any(|cause| {
         cause.downcast_ref().is_some_and(JoinError::is_retryable)
             || matches!(cause.downcast_ref(), Some(StopError::Minority { .. } | StopError::ClockSetBack))
