@@ -138,7 +138,6 @@ const QUEUE_COUNTERS: Table<Queue, u64> = &[
 const QUEUE_GAUGES: Table<Queue, Option<f64>> = &[
     ("devts_queue_bytes", "content of a queue that is measured in bytes", |queue| held(queue, Unit::Bytes)),
     ("devts_queue_items", "content of a queue that is measured in items", |queue| held(queue, Unit::Items)),
-    ("devts_queue_held", "deprecated: one of the two above", |queue| Some(queue.held as f64)),
     (
         "devts_queue_fill_ratio",
         "content of the fullest queue of this name, as a part of its bound",

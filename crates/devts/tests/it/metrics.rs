@@ -99,7 +99,7 @@ fn metrics_are_per_node_and_continue_after_a_restart() {
         assert_eq!([emitted(1), emitted(2), delivered(1), delivered(2)], [0, 3, 3, 0]);
         assert_eq!([members(1), members(2)], [2.0, 2.0]);
         let held = |name| f64::from_bits(published.bits(&format!("{name} {:016x} connections", 1)));
-        assert_eq!([held("devts_queue_items"), held("devts_queue_held")], [2.0, 2.0]);
+        assert_eq!(held("devts_queue_items"), 2.0);
         guest.stop().await.unwrap();
 
         // A node publishes its counters one last time when it stops.
