@@ -203,8 +203,11 @@ async fn run_until_stops_the_node_when_its_future_completes(runtime: ArcRuntime)
     assert_eq!(node.with(|_, _| ()).await, Err(TurnError::Stopped));
     let process = Process::new(()).with_runtime(runtime.clone());
     let node = process.join(Ledger::default()).await.unwrap();
-    node.with(|_, cx| cx.stop()).await.unwrap();
-    process.run_until(std::future::pending::<()>()).await.unwrap();
+    let server = async {
+        node.with(|_, cx| cx.stop()).await.unwrap();
+        std::future::pending::<()>().await;
+    };
+    process.run_until(server).await.unwrap();
 }
 
 /// A request that is answered after a delay.
