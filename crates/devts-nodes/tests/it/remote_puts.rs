@@ -44,6 +44,10 @@ async fn fill(node: &NodeHandle<Kv>) -> Result {
             }
         }
     }
+    // The space that is too small for such a value can still take a write of the test.
+    for len in [1024, 0] {
+        while node.with(move |kv, cx| kv.put("f", vec![0; len], cx)).await?.is_ok() {}
+    }
     Ok(())
 }
 
