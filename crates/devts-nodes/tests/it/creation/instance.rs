@@ -92,7 +92,7 @@ impl Instance {
                     state.set(State::Running(running.clone()));
                     select_all(running.replicas.iter().map(|replica| Box::pin(replica.stopped()))).await.0
                 }
-                Err(error) => format!("{error:?}"),
+                Err(error) => format!("{error:#}"),
             };
             state.set(State::Failed(failure));
         }));

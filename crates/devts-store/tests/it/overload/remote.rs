@@ -16,6 +16,7 @@ use devts_fixtures::store::workload::remote_outcome;
 use devts_store::{RemoteStore, StoreError, status};
 use futures_util::future::{join, join_all, try_join_all};
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 
 pub(crate) async fn connect(host: &Machine) -> Result<RemoteStore> {
     let process = Process::new("n1:4000,n2:4000,n3:4000").with_runtime(host.clone());
@@ -56,20 +57,23 @@ fn rush_neither_moves_a_client_back_and_forth_nor_multiplies_its_calls() {
             let leader = leader(world, &nodes).await;
             nodes[leader].set_cost(&hosts[leader], leader_cost);
             let store = connect(&world.machine("client")).await?;
-            let refusers = RefCell::new(Vec::new());
+            // The bytes in flight to each node, summed over the moments at which a call was refused.
+            let in_flight = RefCell::new(BTreeMap::<_, usize>::new());
             let add = async |_| {
                 let result = store.apply("ledger", to_cbor(&Bytes::from(COSTLY)).unwrap().into()).await;
                 if result == Err(StoreError::Busy) {
-                    let peers = store.cluster().stats().await.unwrap().peers;
-                    let with_most_calls = peers.iter().max_by_key(|peer| peer.calls);
-                    refusers.borrow_mut().extend(with_most_calls.map(|peer| peer.node));
+                    for peer in store.cluster().stats().await.unwrap().peers {
+                        *in_flight.borrow_mut().entry(peer.node).or_default() += peer.calls;
+                    }
                 }
                 remote_outcome(result)
             };
             let calls = offer(world, &[(factor * CAPACITY, 60)], add).await.0.len() as u64;
-            let mut refusers = refusers.into_inner();
-            refusers.dedup();
-            assert_eq!(refusers.len(), 1, "at {factor} times, with a cost of {leader_cost}: {refusers:?}");
+            let in_flight = in_flight.into_inner();
+            let total: usize = in_flight.values().sum();
+            // The other nodes get only the requests for their status.
+            let used = in_flight.values().filter(|bytes| **bytes > total / 1000).count();
+            assert_eq!(used, 1, "at {factor} times, with a cost of {leader_cost}: {in_flight:?}");
             let sent = store.cluster().counted().engine.calls_sent;
             // Each second, the client asks three nodes for their status.
             assert!(sent <= calls + 3 * 80, "{sent} requests for {calls} calls");
