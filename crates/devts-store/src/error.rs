@@ -82,7 +82,7 @@ pub enum StoreError {
         message: String,
     },
     /// The request of a [`RemoteStore`](crate::RemoteStore) has failed, or its node has sent an error
-    /// only as text. See [`may_have_happened`](crate::RemoteStore::may_have_happened).
+    /// only as text. A write was not applied.
     Request(Box<RequestError>),
 }
 

@@ -5,7 +5,8 @@
 //! may have been applied. Everything in this file is part of the wire protocol and never changes.
 //!
 //! What people read is in `error.rs`, and may be reworded: a client shows an error that it recognizes in the
-//! wording of its own release.
+//! wording of its own release. The exception is the text of a [`StoreError::Invalid`], which identifies its
+//! kind. A client of another release gets a reworded one as text, and still knows that it was not applied.
 
 use crate::error::invalid::{STOPPING, STORE_DOWN, UNKNOWN_QUERY};
 use crate::error::{StoreError, invalid};
@@ -63,7 +64,7 @@ pub(crate) fn may_have_been_applied(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{STOPPING, StoreError, UNKNOWN_QUERY, decode, encode};
+    use super::{STOPPING, STORE_DOWN, StoreError, UNKNOWN_QUERY, decode, encode};
     use devts::NodeId;
 
     #[test]
@@ -75,6 +76,7 @@ mod tests {
             (StoreError::Full, "the store is full [code: not-applied]"),
             (StoreError::Busy, "the store is overloaded [code: not-applied]"),
             (StoreError::Stopped, "the store's node has stopped [code: indeterminate]"),
+            (STORE_DOWN, "the store is down on this node [code: not-applied]"),
             (STOPPING, "the store's node is stopping [code: not-applied]"),
             (UNKNOWN_QUERY, "the state machine does not know this query [code: not-applied]"),
             (

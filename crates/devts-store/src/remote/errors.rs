@@ -1,6 +1,7 @@
 //! Interprets the errors of a [`RemoteStore`](super::RemoteStore)'s requests, and converts them for its
 //! caller.
 
+use super::route::Effect;
 use crate::error::StoreError;
 use crate::error::invalid::{STOPPING, STORE_DOWN, UNKNOWN_QUERY};
 use crate::format::frozen_texts;
@@ -50,16 +51,26 @@ pub(super) fn may_have_been_applied(error: &RequestError) -> bool {
     }
 }
 
-/// Returns the error that the caller gets. An overload gives the same one, whether this node or the store's
-/// node has refused the call.
-pub(super) fn for_caller(error: RequestError) -> StoreError {
+/// Returns the error that the caller gets. As on the store's node, only `Unknown` and `Stopped` leave the
+/// outcome of a write open.
+pub(super) fn for_caller(effect: Effect, error: RequestError) -> StoreError {
+    match typed(error) {
+        StoreError::Request(error) if effect == Effect::Write && may_have_been_applied(&error) => {
+            StoreError::Unknown
+        }
+        error => error,
+    }
+}
+
+/// An overload gives the same error, whether this node or the store's node has refused the call.
+pub(super) fn typed(error: RequestError) -> StoreError {
     match error {
         RequestError::Busy { .. } => StoreError::Busy,
         error => sent_error(&error).unwrap_or_else(|| StoreError::Request(Box::new(error))),
     }
 }
 
-/// Like [`for_caller`], for a backup, whose errors are those of requests.
+/// Like [`typed`], but returns a `RequestError`, which the error of a backup contains.
 pub(super) fn reworded(error: RequestError) -> RequestError {
     match (sent_error(&error), error) {
         (Some(StoreError::Busy), RequestError::Remote { to, .. }) => RequestError::Busy { to },

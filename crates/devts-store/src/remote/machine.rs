@@ -1,7 +1,7 @@
 //! Commands and queries that nodes of other kinds send to a state machine.
 
 use super::RemoteStore;
-use super::errors::{for_caller, is_outdated};
+use super::errors::{for_caller, is_outdated, typed};
 use super::refusals::admit_write;
 use super::route::Effect;
 use super::serving::{client_of_sender, serve};
@@ -85,7 +85,9 @@ impl RemoteStore {
     /// # Ok(()) }
     /// ```
     pub async fn apply(&self, machine: &str, command: Bytes) -> Result<Bytes, StoreError> {
-        self.request_machine(machine, Effect::Write, command).await.map_err(for_caller)
+        self.request_machine(machine, Effect::Write, command)
+            .await
+            .map_err(|error| for_caller(Effect::Write, error))
     }
 
     /// Returns the response of [`Machine::query`](crate::Machine::query) of the state machine with
@@ -97,7 +99,7 @@ impl RemoteStore {
     /// # Ok(()) }
     /// ```
     pub async fn query(&self, machine: &str, query: Bytes) -> Result<Bytes, StoreError> {
-        self.request_machine(machine, Effect::Read, query).await.map_err(for_caller)
+        self.request_machine(machine, Effect::Read, query).await.map_err(typed)
     }
 
     #[inline(never)]
@@ -120,7 +122,8 @@ impl RemoteStore {
 }
 
 /// Like [`RemoteStore::apply`] or [`RemoteStore::query`], but a query that the node does not know fails with
-/// [`StoreError::NotYet`], which names that node.
+/// [`StoreError::NotYet`], which names that node. A failed request keeps its cause, even if the command may
+/// have been applied.
 ///
 /// # Errors
 ///
@@ -133,6 +136,6 @@ pub async fn call_machine(
 ) -> Result<Bytes, StoreError> {
     store.request_machine(machine, effect, payload).await.map_err(|error| match error {
         RequestError::Remote { to, .. } if is_outdated(&error) => StoreError::NotYet { node: to },
-        error => for_caller(error),
+        error => typed(error),
     })
 }

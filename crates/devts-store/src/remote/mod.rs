@@ -81,8 +81,8 @@ const ROUND_TRIP_MARGIN: Duration = Duration::from_secs(2);
 /// # Errors
 ///
 /// A call fails with the [`StoreError`] of the store's node if that is `NoMajority`, `Unknown`, `Busy`,
-/// `Full`, `StorageFull`, `Invalid`, `NotYet` or `Stopped`. Any other failure is a [`StoreError::Request`].
-/// Use [`RemoteStore::may_have_happened`] to find out whether a failed write can be retried.
+/// `Full`, `StorageFull`, `Invalid`, `NotYet` or `Stopped`. After any other failure, a write
+/// that may have been applied gets `Unknown`, and every other call gets [`StoreError::Request`].
 ///
 /// # Cancel safety
 ///

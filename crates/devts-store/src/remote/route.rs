@@ -41,7 +41,7 @@ impl RemoteStore {
         bytes: usize,
         event: impl Fn(u64) -> E,
     ) -> Result<E::Reply, StoreError> {
-        self.exchange(effect, bytes, event).await.map_err(for_caller)
+        self.exchange(effect, bytes, event).await.map_err(|error| for_caller(effect, error))
     }
 
     /// Like [`RemoteStore::request`], but returns an error as the store's node has sent it.

@@ -130,7 +130,9 @@ fn caller_gets_a_known_error_with_its_type_and_any_other_as_text() {
     for (sent, known) in [(STORAGE_FULL, Some(StoreError::StorageFull)), (unlisted, None)] {
         with_hosts(1, async |world, hosts| {
             let clients = start(world, hosts, sent).await?;
-            let result = clients.of_failing_node.apply("machine", Bytes::new()).await;
+            let written = clients.of_failing_node.apply("machine", Bytes::new()).await;
+            assert_eq!(written, Err(known.clone().unwrap_or(StoreError::Unknown)));
+            let result = clients.of_failing_node.query("machine", Bytes::new()).await;
             let as_text = RequestError::Remote { to: clients.failing_node, text: sent.into() };
             assert_eq!(result, Err(known.clone().unwrap_or(StoreError::Request(as_text.into()))));
             Ok(())
