@@ -13,7 +13,7 @@ use crate::raft::placement::InitialFiles;
 use crate::storage::activity::Activity;
 use crate::storage::record::DiskId;
 use crate::triage::Triage;
-use crate::triage::shortage::Shortage;
+use crate::triage::shortage::{Shortage, causes};
 use bytes::Bytes;
 use devts::Error;
 use devts::rt::{Lock, is_full};
@@ -453,5 +453,5 @@ fn may_be_new(error: &Error) -> bool {
 }
 
 fn is_disk_full(error: &Error) -> bool {
-    error.chain().any(|cause| cause.downcast_ref::<io::Error>().is_some_and(is_full))
+    causes(error).any(|cause| cause.downcast_ref::<io::Error>().is_some_and(is_full))
 }

@@ -6,10 +6,17 @@
 use devts::Error;
 use devts::rt::is_full;
 use std::collections::TryReserveError;
+use std::error::Error as StdError;
 use std::io::{self, ErrorKind};
 
 /// `ERROR_TOO_MANY_OPEN_FILES`, or else `ENFILE` and `EMFILE`. They have no `ErrorKind`.
 const OUT_OF_DESCRIPTORS: &[i32] = if cfg!(windows) { &[4] } else { &[23, 24] };
+
+/// Returns an error and its sources. Unlike `Error::chain`, it looks into the box of `Error::from_boxed`.
+pub(crate) fn causes(error: &Error) -> impl Iterator<Item = &(dyn StdError + 'static)> {
+    let boxed = error.downcast_ref::<Box<dyn StdError + Send + Sync>>();
+    error.chain().chain(boxed.map(|boxed| &**boxed as &dyn StdError))
+}
 
 #[derive(Clone, Copy)]
 pub(crate) enum Shortage {
@@ -20,7 +27,7 @@ pub(crate) enum Shortage {
 
 impl Shortage {
     pub(crate) fn of(error: &Error) -> Option<Shortage> {
-        error.chain().find_map(|cause| match cause.downcast_ref::<io::Error>().and_then(Shortage::of_io) {
+        causes(error).find_map(|cause| match cause.downcast_ref::<io::Error>().and_then(Shortage::of_io) {
             None if cause.is::<TryReserveError>() => Some(Shortage::Memory),
             None => Shortage::quoted_in(&cause.to_string()),
             shortage => shortage,

@@ -72,6 +72,18 @@ fn machine_with_a_full_disk_waits_for_free_space() {
 }
 
 #[test]
+fn full_disk_is_recognized_in_a_boxed_error() {
+    with_hosts(2, async |_, hosts| {
+        let nodes = Instance::start_all(&hosts[..3]).await?;
+        nodes[0].read().await?;
+        nodes[0].before("apply", || Err(Error::from_boxed(io::Error::from(ErrorKind::StorageFull).into())));
+        nodes[1].fill(2).await?;
+        assert_eq!(nodes[0].read().await, Err(StoreError::StorageFull));
+        Ok(())
+    });
+}
+
+#[test]
 fn failing_snapshot_is_logged_and_retried_and_stops_no_node() {
     with_hosts(3, async |world, hosts| {
         let nodes = Instance::start_all(&hosts[..3]).await?;
