@@ -34,13 +34,12 @@ impl AtomicFile {
         if existing.is_some() && !target.is_file() {
             return Ok(None);
         }
-        // The file starts out private even if it replaces a public one: a reader that opened it before its
-        // permissions are set would keep access.
         let target = std::path::absolute(target)?;
         let (Some(directory), Some(name)) = (target.parent(), target.file_name()) else {
             return Err(ErrorKind::IsADirectory.into());
         };
-        let (file, temporary) = tempfile::Builder::new().prefix(name).tempfile_in(directory)?.into_parts();
+        let (file, temporary) =
+            tempfile::Builder::new().prefix(name).make_in(directory, create)?.into_parts();
         let atomic = AtomicFile { file, temporary, target };
         existing.map_or(Ok(()), |existing| copy_permissions(&existing, &atomic.file))?;
         Ok(Some(atomic))
@@ -103,6 +102,17 @@ fn follow_links(path: &Path) -> io::Result<PathBuf> {
         path.push(target);
     }
     Err(io::Error::other("too many levels of symbolic links"))
+}
+
+/// Creates the temporary file. It starts out private even if it replaces a public file: a reader that opened
+/// it before its permissions are set would keep access. On Windows, the files that `tempfile` creates itself
+/// would stay marked as temporary after the rename.
+fn create(path: &Path) -> io::Result<File> {
+    let mut options = File::options();
+    options.read(true).write(true).create_new(true);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options.open(path)
 }
 
 #[cfg(unix)]
