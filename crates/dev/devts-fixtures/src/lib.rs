@@ -8,7 +8,7 @@
 //! | `traces` | `traces`, which records the spans that OpenTelemetry exports |
 //!
 //! A test with a fixed random seed can depend on every task, timer, random draw and encoded byte of a
-//! fixture. After changing any of them, check that the planted mistakes of `.ci/mutations/mutate.py` are still found.
+//! fixture. After changing any of them, check that the planted mistakes in `.ci/mutations` are still found.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 #![allow(missing_docs, reason = "this is test code, whose names mostly say enough")]

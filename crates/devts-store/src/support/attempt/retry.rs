@@ -24,8 +24,8 @@ use std::time::{Duration, UNIX_EPOCH};
 /// ```
 ///
 /// It takes effect anywhere in the chain of [sources](Error::source) of the handler's error, so it can pass
-/// through `?`, through the context of a [`devts::Error`], and through error types of your own. If the chain has
-/// several, the outermost one counts.
+/// through `?`, through the context of a [`devts::Error`], and through error types of your own. If the
+/// chain has several, the outermost one counts.
 #[derive(Debug)]
 #[must_use = "a `Retry` has no effect unless the handler returns it"]
 pub struct Retry(Decision);
