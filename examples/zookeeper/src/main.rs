@@ -53,7 +53,7 @@ async fn start_one(address: SocketAddr) -> Result<()> {
             () = process.shutdown_signal() => Ok(()),
         }
     };
-    Ok(process.run_until(serve).await?)
+    process.run_until(serve).await
 }
 
 /// Runs three child processes until Ctrl-C, which kills them.
