@@ -44,7 +44,7 @@ pub type Error = anyhow::Error;
 pub(crate) type Boxed = Box<dyn StdError + Send + Sync>;
 
 /// Converts an error of the user's, which may be a string or a boxed error too. Boxing hides a type from
-/// `downcast_ref`, so the two types that servers fail with are kept out of the box.
+/// `downcast_ref`, so an [`Error`] and an `io::Error` are kept out of the box.
 pub(crate) fn erase<E: Into<Boxed> + 'static>(error: E) -> Error {
     match (Box::new(error) as Box<dyn Any>).downcast::<Error>() {
         Ok(error) => *error,

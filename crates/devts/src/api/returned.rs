@@ -7,7 +7,7 @@
 //! applies (autoref specialisation).
 
 use crate::api::node::IntoReply;
-use crate::error::{Boxed, Error};
+use crate::error::{Boxed, Error, erase};
 use std::marker::PhantomData;
 
 /// The return value of a handler whose event has the reply type `R`.
@@ -37,11 +37,11 @@ pub trait Fallible {
     fn value(self) -> Self::Value;
 }
 
-impl<R, T, E: Into<Boxed>> Fallible for Returned<R, Result<T, E>> {
+impl<R, T, E: Into<Boxed> + 'static> Fallible for Returned<R, Result<T, E>> {
     type Value = Result<T, Error>;
 
     fn value(self) -> Result<T, Error> {
-        self.0.expect("the value is taken only once").map_err(|error| Error::from_boxed(error.into()))
+        self.0.expect("the value is taken only once").map_err(erase)
     }
 }
 
