@@ -248,7 +248,8 @@ impl RemoteStore {
         ErasedFuture::new(async move {
             let forget =
                 |timeout_millis| ForgetLeaseRequest { name: name.clone(), timeout_millis, only_renumber };
-            self.request(Effect::Write, name.len(), forget).await
+            // Repeating this is harmless, so its error keeps the cause, even if the outcome is open.
+            self.exchange(Effect::Write, name.len(), forget).await.map_err(errors::typed)
         })
     }
 
