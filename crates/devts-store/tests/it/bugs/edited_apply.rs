@@ -276,8 +276,12 @@ async fn run_program<const FEE: u64>() -> Result {
     let bank =
         StoreHandle::from(process.join(Store::on(process.disk("bank")?).machine::<Bank<FEE>>()).await?);
     bank.apply(100).await?;
-    println!("balance {}", balance(&bank).await?);
-    process.run_until(std::future::pending::<()>()).await
+    // The line invites a ctrl-c, which would kill the process before `run_until`.
+    let serve = async {
+        println!("balance {}", balance(&bank).await?);
+        std::future::pending::<Result>().await
+    };
+    process.run_until(serve).await
 }
 
 #[test]
