@@ -19,8 +19,8 @@
 //!
 //! The states of users' nodes follow the other sections, and each has a format number of its own. Their kinds
 //! and lengths are a further list at the end of the table of contents, which is absent if there are none.
-//! The format also lists each state among the omitted kinds, with the reason [`NEEDS_0_1_2`]. The reader
-//! drops those entries.
+//! Files of 0.1.2 to 0.1.6 also list each state among the omitted kinds, with the reason [`NOT_OMITTED`].
+//! The reader drops those entries.
 //!
 //! A file can be larger than memory, so everything here works in pieces, and blocks.
 
@@ -51,7 +51,7 @@ const TAIL_3: &[u8] = b"devts backup 3\0\xff";
 const TAIL_5: &[u8] = b"devts backup 5\0\xff";
 /// Limits the allocation for a table of contents whose length is wrong.
 const MAX_TABLE_LEN: u64 = 16 << 20;
-const NEEDS_0_1_2: &str = "the file has their state, but only devts 0.1.2 or later can restore it";
+const NOT_OMITTED: &str = "the file has their state, but only devts 0.1.2 or later can restore it";
 /// The kind of the section that holds the map of the unnamed `Kv` nodes.
 pub const KV: &str = "kv";
 /// The node kind of a store without a state machine.
@@ -213,7 +213,7 @@ impl Archive {
         }
         let Table { contents: Contents { sections, mut omitted }, images, states } =
             take_table(head, &mut body)?;
-        omitted.retain(|(_, reason)| reason != NEEDS_0_1_2);
+        omitted.retain(|(_, reason)| reason != NOT_OMITTED);
         let section = |(number, (kind, len))| match len <= body.len() {
             true => Section::new(Some(kind), body.split_to(len), images.get(number) == Some(&true)),
             false => Err(damaged()),

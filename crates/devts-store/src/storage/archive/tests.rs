@@ -54,18 +54,21 @@ fn backup_formats_are_stable() {
 }
 
 #[test]
-fn states_follow_the_sections_and_the_table_that_0_1_1_reads() {
-    const BODY: &[u8] = b"keysstate\x01\x02kv\x04\x01\x04chat\
+fn states_follow_the_sections() {
+    const BODY: &[u8] = b"keysstate\x01\x02kv\x04\0\x01\x04chat\x05\x0d\0\0\0\0\0\0\0devts backup 2\0\xff";
+    const BODY_OF_0_1_6: &[u8] = b"keysstate\x01\x02kv\x04\x01\x04chat\
         \x46the file has their state, but only devts 0.1.2 or later can restore it\
         \x01\x04chat\x05\x59\0\0\0\0\0\0\0devts backup 2\0\xff";
+    let file = |body| Bytes::from([&Head::Kv.header(hash_bytes(body))[..], body].concat());
     let mut writer = ArchiveWriter::new(None).unwrap();
     writer.add_map("kv".into(), b"keys").unwrap();
     writer.add_state("chat".into(), b"state").unwrap();
-    let file = writer.finish(Vec::new()).unwrap().into_bytes().unwrap();
-    assert_eq!(file.slice(HEADER_LEN..), BODY);
-    let read = Archive::from_bytes(file).unwrap();
-    assert_eq!((read.sections.len(), read.omitted.len()), (1, 0));
-    assert_eq!(read.states[0].read().unwrap(), "state");
+    assert_eq!(writer.finish(Vec::new()).unwrap().into_bytes().unwrap(), file(BODY));
+    for body in [BODY, BODY_OF_0_1_6] {
+        let read = Archive::from_bytes(file(body)).unwrap();
+        assert_eq!((read.sections.len(), read.omitted.len()), (1, 0));
+        assert_eq!(read.states[0].read().unwrap(), "state");
+    }
 }
 
 #[test]

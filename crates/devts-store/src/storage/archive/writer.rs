@@ -1,7 +1,7 @@
 //! `ArchiveWriter`: writes a file of format 2, 3 or 5 piece by piece.
 
 use super::header::{HEADER_LEN, Head, Verifier};
-use super::{Archive, Contents, KV, NEEDS_0_1_2, Section, TAIL_2, TAIL_3, TAIL_5};
+use super::{Archive, Contents, KV, Section, TAIL_2, TAIL_3, TAIL_5};
 use crate::storage::appender::Appender;
 use crate::storage::blob::Blob;
 use crate::storage::record::encode;
@@ -79,11 +79,10 @@ impl ArchiveWriter {
     }
 
     /// Writes the table of contents and the header, and fsyncs the file.
-    pub fn finish(mut self, mut omitted: Vec<(String, String)>) -> io::Result<Archive> {
+    pub fn finish(mut self, omitted: Vec<(String, String)>) -> io::Result<Archive> {
         let (sections, images): (Vec<_>, Vec<_>) = take(&mut self.sections).into_iter().unzip();
         let starts_with_map = sections.first().is_none_or(|(kind, _)| Section::is_map_kind(kind));
         let has_named_map = sections.iter().any(|(kind, _)| Section::is_map_kind(kind) && kind != KV);
-        omitted.extend(self.states.iter().map(|(kind, _)| (kind.clone(), NEEDS_0_1_2.into())));
         let contents = Contents { sections, omitted };
         let header = if images.contains(&true) {
             self.append_table(&encode(&(contents, images)), TAIL_5)?;
