@@ -40,6 +40,7 @@ impl Checks {
         self.until_ok("presence", Checks::only_running_instances_are_present)?;
         self.updates_arrive("topics", "heard")?;
         self.accepted_jobs_run()?;
+        self.digests_arrive()?;
         self.until_ok("the named map", |checks| {
             checks.expect_everywhere(&format!("count {NAMED_PREFIX}"), "0")
         })?;
@@ -131,6 +132,23 @@ impl Checks {
                     require(last > before, format!("{receiver} has got nothing from {name} since {last:?}"))
                 })?;
             }
+        }
+        Ok(())
+    }
+
+    /// Waits until every instance has read two digests of each other replica of the map, which keeps changing.
+    fn digests_arrive(&mut self) -> Result {
+        let digests = |checks: &mut Checks, index| {
+            let digests = checks.numbers(index, "digests")?;
+            require(digests.len() == INSTANCES - 1, format!("{} has {digests:?}", checks.name(index)))?;
+            Ok::<_, Error>(digests)
+        };
+        let first = (0..INSTANCES).map(|index| self.until_ok("digests", |checks| digests(checks, index)));
+        for (index, first) in first.collect::<Result<Vec<_>>>()?.into_iter().enumerate() {
+            self.until_ok("digests", |checks| {
+                let are_new = digests(checks, index)?.iter().all(|(node, now)| first.get(node) != Some(now));
+                require(are_new, format!("{} still has one of {first:?}", checks.name(index)))
+            })?;
         }
         Ok(())
     }

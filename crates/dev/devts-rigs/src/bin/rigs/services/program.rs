@@ -11,7 +11,7 @@
 use crate::child;
 use devts::{Error, Process, Result};
 use devts_examples::say;
-use devts_nodes::{FeedItem, Services, ServicesBuilder};
+use devts_nodes::{FeedItem, KvInfo, Services, ServicesBuilder};
 use futures_util::future::{join5, select};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -129,6 +129,7 @@ impl Service {
             ["logout", id] => self.session(Some(id))?.flush().await.map(|()| String::new())?,
             ["check", key] => self.is_allowed(key).await?.to_string(),
             ["count", prefix] => self.services.kv().scan(prefix).await?.len().to_string(),
+            ["digests"] => list(self.digests_of_peers()?),
             ["heard"] => list(self.heard.borrow().clone()),
             ["present"] => {
                 let roster = self.services.presence(ROOM).list::<u64>().await?;
@@ -143,6 +144,14 @@ impl Service {
     fn count_ready_hubs(&self) -> usize {
         let view = self.services.hub().node().view();
         view.iter().filter(|member| member.kind == "hub" && member.ready).count()
+    }
+
+    /// Returns the digest that each other replica of the map has published, by node id.
+    fn digests_of_peers(&self) -> Result<Vec<(String, u64)>> {
+        let node = self.services.kv().node();
+        let view = node.view();
+        let peers = view.iter().filter(|member| member.kind == "kv" && member.id != node.id());
+        peers.map(|member| Ok((member.id.to_string(), member.info::<KvInfo>()?.digest))).collect()
     }
 
     /// Returns the session as a request with this cookie would get it.
@@ -164,7 +173,7 @@ impl Service {
     }
 }
 
-/// Formats a number for each process as `NAME=NUMBER ..`.
+/// Formats a number for each process or node as `NAME=NUMBER ..`.
 fn list(numbers: impl IntoIterator<Item = (String, u64)>) -> String {
     numbers.into_iter().map(|(name, number)| format!("{name}={number} ")).collect()
 }
