@@ -20,6 +20,7 @@ impl Client {
     }
 
     /// Checks that the caller may wait for the node, and returns the time from which its timeout counts.
+    #[inline]
     pub(super) fn begin_read(&self) -> Result<Duration, StoreError> {
         self.node.check_can_wait()?;
         Ok(self.node.now())
