@@ -11,7 +11,7 @@ use std::fmt;
 /// An error from a store operation.
 ///
 /// After [`StoreError::Unknown`] and [`StoreError::Stopped`], a write may have been applied. After every
-/// other error it was not.
+/// other error it was not, with the exception that [`StoreError::Request`] names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StoreError {
@@ -82,7 +82,8 @@ pub enum StoreError {
         message: String,
     },
     /// The request of a [`RemoteStore`](crate::RemoteStore) has failed, or its node has sent an error
-    /// only as text. A write was not applied.
+    /// only as text. A write or a command was not applied. `forget_lease` and `renumber_lease` may have been,
+    /// but they are safe to repeat.
     Request(Box<RequestError>),
 }
 

@@ -82,7 +82,7 @@ const ROUND_TRIP_MARGIN: Duration = Duration::from_secs(2);
 ///
 /// A call fails with the [`StoreError`] of the store's node if that is `NoMajority`, `Unknown`, `Busy`,
 /// `Full`, `StorageFull`, `Invalid`, `NotYet` or `Stopped`. After any other failure, a write
-/// that may have been applied gets `Unknown`, and every other call gets [`StoreError::Request`].
+/// or a command that may have been applied gets `Unknown`. Every other call gets [`StoreError::Request`].
 ///
 /// # Cancel safety
 ///

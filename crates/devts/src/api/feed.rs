@@ -61,8 +61,8 @@ pub(crate) type Source<T> =
     Box<dyn FnMut(u64, &Context<'_>) -> Poll<Result<Option<FeedItem<T>>, u64>> + Send + Sync>;
 
 impl<T> Feed<T> {
-    /// Creates a feed for a new subscriber of `ring`. Once `cluster` is set, each item is held back until that
-    /// node has persisted its preceding writes.
+    /// Creates a feed for a new subscriber of `ring`. Once `cluster` is set, each item is held back until
+    /// that node has persisted its preceding writes.
     pub(crate) fn from_ring(ring: &Arc<FeedRing<T>>, cluster: Arc<OnceLock<Cluster>>) -> Feed<T>
     where
         T: Clone + Send + Sync + 'static,
