@@ -5,7 +5,7 @@ use crate::duration;
 use crate::failure::Failure;
 use crate::json_value::to_hex;
 use crate::map::{Kind, Map};
-use crate::output::{Lines, json, line, note, one_line, printable};
+use crate::output::{Lines, json, line, note, note_watching, one_line, printable};
 use clap::Subcommand;
 use devts::NodeId;
 use devts::errors::ChannelError;
@@ -272,6 +272,7 @@ async fn watch(
 
 async fn print_changes(map: &Map, prefix: &str, lines: &Lines) -> Result<(), ChannelError> {
     let mut changes = map.watch(prefix).await?;
+    note_watching();
     while let Some(change) = changes.next().await? {
         match change {
             FeedItem::Item(change) => lines.print(&Entry::new(change.key, change.value.as_deref(), None)),

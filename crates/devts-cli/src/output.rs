@@ -156,6 +156,11 @@ pub(crate) fn note(text: impl Display) {
     let _ = writeln!(io::stderr(), "devts: {}", printable(&text.to_string()));
 }
 
+/// Tells a person or a script that a command which prints nothing at first will miss no later change.
+pub(crate) fn note_watching() {
+    note("watching");
+}
+
 /// Escapes all control characters, so that the text cannot move the cursor or span several lines.
 pub(crate) fn one_line(text: &str) -> String {
     escape(text, char::is_control)

@@ -4,7 +4,7 @@ use crate::access::{Access, Guest};
 use crate::changes;
 use crate::failure::Failure;
 use crate::json_value::{JsonValue, to_hex};
-use crate::output::{Lines, one_line};
+use crate::output::{Lines, note_watching, one_line};
 use devts::__private::handle_by_name;
 use devts::NodeId;
 use devts::codecs::Codec;
@@ -88,6 +88,7 @@ impl Watch {
         }
         let follow = async |guest: &Guest| {
             let changes = changes::follow(guest, guest.membership(), &lines, self.nodes || self.access.json);
+            note_watching();
             guest.until_stopped(Some(&lines), changes).await
         };
         self.access.run_as_guest_with(builder, follow).await

@@ -117,6 +117,13 @@ impl Running {
         Running(Child::start("devts", &mut command(arguments)).unwrap())
     }
 
+    /// Like `start`, but returns once the command has subscribed to the changes that it prints.
+    pub(crate) fn watch(arguments: &[&str]) -> Running {
+        let running = Running::start(arguments);
+        running.0.stderr().skip_to("watching").unwrap();
+        running
+    }
+
     /// Like `start`, but closes the process's stdout after the first line that contains `text`.
     pub(crate) fn start_and_read_until(arguments: &[&str], text: &str) -> Running {
         Running(Child::start_and_read_until("devts", &mut command(arguments), text).unwrap())

@@ -97,7 +97,7 @@ fn values_without_json_equivalent_are_printed_as_strings() {
         text(&["request", port, "receipt", sent, "--json"]),
         "{\"id\":\"00ab\",\"sums\":{},\"total\":7}\n"
     );
-    let mut watch = Running::start(&["watch", port, "--events", "receipt"]);
+    let mut watch = Running::watch(&["watch", port, "--events", "receipt"]);
     shop.wait_for(2);
     shop.block_on(shop.emit(receipt())).unwrap();
     assert_eq!(watch.wait_for("event receipt"), format!("event receipt from n1: {shown}"));
@@ -150,6 +150,8 @@ fn watch_reports_lines_dropped_for_slow_reader() {
     let watch = command.stdout(writer.try_clone().unwrap()).stderr(writer).spawn().unwrap();
     let _watch = Child::adopt("devts watch", watch);
     drop(command); // closes this process's copies of the pipe's write end
+    let mut lines = BufReader::new(reader).lines().map(Result::unwrap);
+    assert_eq!(lines.next().unwrap(), "devts: watching");
     shop.wait_for(2);
     shop.block_on(async {
         for many in 0..ALL {
@@ -163,7 +165,7 @@ fn watch_reports_lines_dropped_for_slow_reader() {
     });
     let mut next = 0;
     let mut notes = 0;
-    for line in BufReader::new(reader).lines().map(Result::unwrap) {
+    for line in lines {
         if let Some((missing, _)) = line.strip_prefix("devts: ").and_then(|note| note.split_once(" lines")) {
             next += missing.parse::<u32>().unwrap();
             notes += 1;
@@ -185,7 +187,7 @@ fn watch_reports_lines_dropped_for_slow_reader() {
 #[test]
 fn watch_shows_members_and_events_until_ctrl_c() {
     let shop = Member::run(1, None, Shop::default());
-    let mut watch = Running::start(&["watch", &shop.port(), "--events", "order.placed", "tick"]);
+    let mut watch = Running::watch(&["watch", &shop.port(), "--events", "order.placed", "tick"]);
     shop.wait_for(2);
     let other = Member::run(2, Some(shop.address()), Shop::default());
     assert!(watch.wait_for("joined").contains("n2 shop 127.0.0.1:"));
@@ -220,8 +222,8 @@ fn commands_exit_when_stdout_is_closed() {
 #[test]
 fn watch_exits_when_all_members_are_gone() {
     let member = Member::start(1, None);
-    let watch = Running::start(&["members", &member.port(), "--watch"]);
-    member.wait_for(2);
+    let mut watch = Running::start(&["members", &member.port(), "--watch"]);
+    watch.wait_for("n1 ");
     member.kill();
     assert_eq!(watch.wait(), 5);
 }
@@ -231,7 +233,7 @@ fn watch_exits_when_all_members_are_gone() {
 fn watch_until<T>(end: impl FnOnce(Member) -> T) {
     let member = Member::start(1, None);
     let port = &member.port();
-    let mut watch = Running::start(&["watch", port]);
+    let mut watch = Running::watch(&["watch", port]);
     member.wait_for(2);
     let mut members = Running::start(&["members", port, "--watch"]);
     members.wait_for("n1 ");

@@ -19,8 +19,7 @@ fn reads_and_writes_the_map() {
     };
     let one = &first.port();
     let two = &second.port();
-    let mut watch = Running::start(&["kv", "watch", two, "drinks/"]);
-    second.wait_for(3);
+    let mut watch = Running::watch(&["kv", "watch", two, "drinks/"]);
     text(&["kv", "put", one, "drinks/hot", "tea"]);
     assert_eq!(watch.wait_for("drinks"), "drinks/hot\ttea");
     assert_eq!(text(&["kv", "get", two, "drinks/hot"]), "tea\n");
@@ -98,8 +97,7 @@ fn reads_and_writes_a_store_through_any_of_its_nodes() {
     first.wait_for(2);
     StoreHandle::from(first.node.clone()).lease("job").spawn(async |_lease| std::future::pending().await);
     let port = &second.port();
-    let mut watch = Running::start(&["kv", "watch", port]);
-    second.wait_for(3);
+    let mut watch = Running::watch(&["kv", "watch", port]);
     text(&["kv", "put", port, "limit", "100", "--if-version", "0"]);
     assert_eq!(watch.wait_for(""), "limit\t100", "lease changes must not be shown");
     watch.stop();
@@ -169,7 +167,7 @@ fn kv_watch_fails_over_to_another_node() {
     let first = Member::run(1, None, Kv::default());
     let second = Member::run(2, Some(first.address()), Kv::default());
     first.wait_for(2);
-    let mut watch = Running::start(&["kv", "watch", &first.port()]);
+    let mut watch = Running::watch(&["kv", "watch", &first.port()]);
     second.wait_for(3);
     first.kill();
     put_repeatedly(&second, "a");
