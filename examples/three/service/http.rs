@@ -6,7 +6,10 @@ use axum::http::header::{ORIGIN, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use devts_nodes::HubError;
+use devts_nodes::queue::QueueError;
 use devts_nodes::store::StoreError;
+use devts_nodes::streams::StreamError;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,14 +39,22 @@ impl IntoResponse for HttpError {
             HttpError::Unavailable(error) => {
                 // The details are for operators, and not for clients.
                 log::warn!("a request failed: {error}");
-                let text = match error.downcast_ref() {
-                    Some(StoreError::NoMajority | StoreError::Unknown) => "Too few instances have responded.",
-                    _ => "This is unavailable at the moment.",
+                let text = match lacks_responses(&error) {
+                    true => "Too few instances have responded.",
+                    false => "This is unavailable at the moment.",
                 };
                 (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
             }
         }
     }
+}
+
+/// Returns whether the chat, the queue or the rate limiter has waited for other instances in vain.
+fn lacks_responses(error: &devts::Error) -> bool {
+    use StoreError::{NoMajority, Unknown};
+    matches!(error.downcast_ref(), Some(StreamError::Store(NoMajority | Unknown)))
+        || matches!(error.downcast_ref(), Some(QueueError::Store(NoMajority | Unknown)))
+        || matches!(error.downcast_ref(), Some(HubError::Unavailable(_)))
 }
 
 /// Refuses requests from the pages of other origins, which could otherwise act with the user's cookie.

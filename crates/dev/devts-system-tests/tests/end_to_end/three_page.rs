@@ -132,7 +132,7 @@ fn message_without_a_quorum_is_shown_as_pending_and_then_returned() {
     page.submit(1, "#text", "first");
     page.browser.wait(TIMEOUT, r"/Sending\s+first/.test(document.querySelector('#chat').innerText)");
     page.browser.paste("#text", "second");
-    page.browser.wait_for_text("#chat", "unavailable");
+    page.browser.wait_for_text("#chat", "Too few instances have responded");
     page.run(1, "$('#chat .requests button').click()");
     assert_eq!(page.browser.value("#text"), "second first");
 }
