@@ -124,7 +124,9 @@ jobs:
       - name: three containers become ready
         run: |
           cargo run -p devts-cli -- keygen examples/deploy/cluster.keys
-          STORE_USER=$(id -u) docker compose --file examples/deploy/compose.yaml up --build --detach
+          export STORE_USER=$(id -u) COMPOSE_FILE=examples/deploy/compose.yaml
+          docker compose up --build --detach
+          docker compose exec -T store-0 devts init store-0:2233
           for port in 8080 8081 8082; do curl -fsS --retry 60 --retry-delay 1 --retry-all-errors localhost:$port/ready; done
   mistakes:
     runs-on: ubuntu-latest
