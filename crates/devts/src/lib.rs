@@ -172,6 +172,7 @@
 //! |---|---|
 //! | `devts` | Starting, readiness, stopping, addresses and disks |
 //! | `devts::membership` | Instances that join, leave or fail, with the causes. Single nodes appear at the `debug` level |
+//! | `devts::cluster` | The cluster record, and nodes that wait for their data |
 //! | `devts::transport` | Keys, certificates and connections |
 //! | `devts::node` | State transfer, slow handlers, gaps, and messages that could not be delivered or handled |
 //! | `devts::bounds` | Limits that are 80 % full |

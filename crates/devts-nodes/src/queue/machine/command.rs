@@ -4,8 +4,6 @@
 //! a new variant. To keep that rare, limits and retry policies are decided by the caller and travel in the
 //! command. Times and delays are in milliseconds.
 //!
-//! A release cannot be rolled back once a command that it added has been applied.
-//!
 //! Three commands are only applied, never sent: the Raft logs of 0.1.0 and 0.1.1 contain `Push` and
 //! `Exchange`, and those up to 0.1.3 contain `Advance`.
 

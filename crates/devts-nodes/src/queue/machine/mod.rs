@@ -1,8 +1,8 @@
 //! `Queues`: the replicated state of all queues. It does no I/O.
 //!
 //! The state is stored as CBOR with named fields. A new field needs `#[serde(default)]`, and only new
-//! commands may change it. It is omitted while it has its default, so that a job takes no more space and the
-//! state stays readable for a rollback. `tests.rs` has the samples that every release must read.
+//! commands may change it. It is omitted while it has its default, so that a job takes no more space.
+//! `tests.rs` has the samples that every release must read.
 
 pub(crate) mod command;
 mod gauges;
