@@ -156,7 +156,7 @@ pub(crate) fn note(text: impl Display) {
     let _ = writeln!(io::stderr(), "devts: {}", printable(&text.to_string()));
 }
 
-/// Tells a person or a script that a command which prints nothing at first will miss no later change.
+/// Reports that the subscription is in place, so that a script can wait for it before it writes.
 pub(crate) fn note_watching() {
     note("watching");
 }

@@ -49,7 +49,7 @@ impl IntoResponse for HttpError {
     }
 }
 
-/// Returns whether the chat, the queue or the rate limiter has waited for other instances in vain.
+/// Returns whether the chat, the queue or the rate limiter has failed because too few instances responded.
 fn lacks_responses(error: &devts::Error) -> bool {
     use StoreError::{NoMajority, Unknown};
     matches!(error.downcast_ref(), Some(StreamError::Store(NoMajority | Unknown)))

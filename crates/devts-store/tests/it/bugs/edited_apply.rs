@@ -276,7 +276,7 @@ async fn run_program<const FEE: u64>() -> Result {
     let bank =
         StoreHandle::from(process.join(Store::on(process.disk("bank")?).machine::<Bank<FEE>>()).await?);
     bank.apply(100).await?;
-    // The line invites a ctrl-c, which would kill the process before `run_until`.
+    // The test sends SIGINT after this line, so `run_until` must have installed its handler by then.
     let serve = async {
         println!("balance {}", balance(&bank).await?);
         std::future::pending::<Result>().await

@@ -136,7 +136,7 @@ impl Checks {
         Ok(())
     }
 
-    /// Waits until every instance has read two digests of each other replica of the map, which keeps changing.
+    /// Waits until every instance has seen the digest of each other replica of the map change.
     fn digests_arrive(&mut self) -> Result {
         let digests = |checks: &mut Checks, index| {
             let digests = checks.numbers(index, "digests")?;
