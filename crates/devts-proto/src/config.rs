@@ -11,23 +11,30 @@ pub const MAX_MESSAGE: usize = 16 << 20;
 ///
 /// An event with a 64 KiB payload fits together with its header and encoding overhead. Fragmenting and
 /// reassembling such events was measured to cost 50 % more.
+#[doc(hidden)]
 pub const MAX_RUN: usize = 64 * 1024 + 64;
 /// The maximum frame size: the largest batch of events plus the frame header.
+#[doc(hidden)]
 pub const MAX_FRAME: usize = MAX_RUN + 64;
 /// The maximum length of a schema that is announced outside the table of event types, such as the schema of a
 /// snapshot.
+#[doc(hidden)]
 pub const MAX_SHAPE: usize = 32 * 1024;
 /// The maximum length of the schema of a member's `info`. Every member stores these schemas.
+#[doc(hidden)]
 pub const MAX_INFO_SHAPE: usize = 1024;
 /// The maximum number of bytes that a peer may send up to the end of its `Hello`.
+#[doc(hidden)]
 pub const MAX_GREETING: usize = 4 * 1024;
 /// The maximum length of an event name, a node kind or an address, in bytes.
 pub const MAX_NAME: usize = 255;
 /// The maximum size of a member's `info`, in bytes. This keeps a membership record below 5 KiB.
 pub const MAX_INFO: usize = 4 * 1024;
 /// The maximum number of membership claims per frame.
+#[doc(hidden)]
 pub const MAX_CLAIMS: usize = 64;
 /// The maximum number of reports per frame, which keeps the frame below 3 KiB.
+#[doc(hidden)]
 pub const MAX_REPORTS: usize = 64;
 
 /// The default of [`Config::channel_window`]. It is not a round number, so that it differs from the windows

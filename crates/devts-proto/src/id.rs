@@ -58,10 +58,12 @@ impl fmt::Debug for NodeId {
 
 /// The prefix of the certificate URI names that bind a certificate to a node id. The id follows as 16
 /// hexadecimal digits.
+#[doc(hidden)]
 pub const NODE_URN: &str = "urn:devts:node:";
 
 /// Returns the node ids that a certificate with these names is bound to, with `None` for each malformed id.
 /// The result is empty for an unbound certificate.
+#[doc(hidden)]
 pub fn bound_ids(names: &[String]) -> Vec<Option<NodeId>> {
     let id = |name: &String| {
         let (prefix, digits) = name.split_at_checked(NODE_URN.len())?;
@@ -79,6 +81,7 @@ pub fn bound_ids(names: &[String]) -> Vec<Option<NodeId>> {
 /// invertible, so this holds only if the certificate authority, and not the applicant, chooses `bound`.
 ///
 /// Peers and data directories depend on this function, so it must never change.
+#[doc(hidden)]
 pub fn derived_id(bound: NodeId, slot: u16) -> NodeId {
     // The finaliser of SplitMix64.
     let mut hash = bound.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
@@ -91,6 +94,7 @@ pub fn derived_id(bound: NodeId, slot: u16) -> NodeId {
 }
 
 /// Returns whether a certificate bound to `bound` is valid for `node`.
+#[doc(hidden)]
 pub fn covers(bound: NodeId, node: NodeId) -> bool {
     node == bound || node == derived_id(bound, (node.0 >> 48) as u16)
 }

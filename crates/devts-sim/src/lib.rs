@@ -20,6 +20,7 @@ mod shared;
 mod shrink;
 mod task;
 mod time;
+#[doc(hidden)]
 pub mod timeline;
 mod trace;
 mod world;
@@ -31,5 +32,7 @@ pub use machine::Machine;
 pub use plan::{Left, Plan, PlanError, Reason, Step, StepError};
 pub use rng::Rng;
 pub use shrink::shrink;
-pub use trace::{Change, Difference, KEPT_LINES, Line, Lines, Mode, NOBODY, Trace, What, hash_bytes};
+pub use trace::{Change, Difference, Line, Lines, Mode, Trace, What};
+#[doc(hidden)]
+pub use trace::{KEPT_LINES, NOBODY, hash_bytes};
 pub use world::{Running, Settings, Stuck, Tracer, World};
