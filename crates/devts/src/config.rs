@@ -72,7 +72,8 @@ pub struct Config {
     /// The maximum number of connections per IP address that have not completed their handshake. Default 128.
     ///
     /// When the limit is exceeded, the oldest of these connections is closed. It therefore also limits how
-    /// many nodes can start simultaneously on one host or behind one NAT.
+    /// many nodes can start simultaneously on one host or behind one NAT. Each member at the address raises
+    /// the limit by the number of nodes on this port.
     pub ungreeted: usize,
 }
 

@@ -8,10 +8,14 @@ use futures_util::future::poll_immediate;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::time::Duration;
 
 on_every_runtime!(foreign_connections_do_not_disturb_members,);
 
-in_virtual_time!(oldest_idle_connection_is_evicted_at_the_handshake_limit);
+in_virtual_time!(
+    oldest_idle_connection_is_evicted_at_the_handshake_limit,
+    all_members_at_one_address_can_be_in_a_handshake_at_once,
+);
 
 type Connection = Box<dyn Stream>;
 
@@ -42,6 +46,21 @@ async fn oldest_idle_connection_is_evicted_at_the_handshake_limit(runtime: ArcRu
     );
     assert_eq!(node.counted().connections_refused, 1);
     stop([other, node]).await;
+}
+
+async fn all_members_at_one_address_can_be_in_a_handshake_at_once(runtime: ArcRuntime) {
+    let mut config = Config::local();
+    config.ungreeted = 1;
+    let node = ledger(&runtime, ()).config(config).await.unwrap();
+    let first = ledger(&runtime, node.address()).must_join().await.unwrap();
+    let second = ledger(&runtime, node.address()).must_join().await.unwrap();
+    let mut silent = Vec::new();
+    for refused in [0, 0, 0, 1] {
+        silent.push(connect(&runtime, node.address()).await);
+        runtime.sleep(Duration::from_millis(100)).await;
+        assert_eq!(node.counted().connections_refused, refused);
+    }
+    stop([second, first, node]).await;
 }
 
 async fn foreign_connections_do_not_disturb_members(runtime: ArcRuntime) {

@@ -1,6 +1,7 @@
 //! Accepts connections and limits pending handshakes, so that a connection flood cannot lock out members.
 
 use super::Links;
+use super::port::Registration;
 use crate::driver::budget::Budget;
 use crate::driver::descriptors;
 use crate::node_core::Core;
@@ -69,7 +70,9 @@ impl Links {
         let full = self.connections(core) >= core.config.connections;
         let pending = self.streams.iter().filter(|(id, link)| link.accepted && !engine.is_greeted(**id));
         let pending: Vec<(LinkId, IpAddr)> = pending.map(|(id, link)| (*id, link.peer.ip())).collect();
-        if !full && pending.iter().filter(|(_, ip)| *ip == source).count() < core.config.ungreeted {
+        let of_source = pending.iter().filter(|(_, ip)| *ip == source).count();
+        let beyond_limit = of_source.checked_sub(core.config.ungreeted);
+        if !full && beyond_limit.is_none_or(|excess| excess < self.handshakes_of_members(engine, source)) {
             return true;
         }
         let members: SortedSet<IpAddr> = engine.view().map(|claim| claim.address.ip()).collect();
@@ -85,6 +88,14 @@ impl Links {
         };
         over_limit(core, &limit);
         oldest.inspect(|oldest| self.drop_link(core, engine, now, *oldest)).is_some()
+    }
+
+    /// Returns how many handshakes the members at an address can need at once. When an instance leaves, each
+    /// node of the others may dial each node on this port.
+    fn handshakes_of_members(&self, engine: &Engine, source: IpAddr) -> usize {
+        let me = engine.me().life.node;
+        let members = engine.view().filter(|claim| claim.address.ip() == source && claim.life.node != me);
+        members.count() * self.port.as_ref().map_or(1, Registration::nodes_on_port)
     }
 }
 

@@ -132,6 +132,10 @@ impl Registration {
         &self.tenant.name
     }
 
+    pub(super) fn nodes_on_port(&self) -> usize {
+        lock(&self.port.tenants).len()
+    }
+
     fn sibling(&self, node: NodeId) -> Option<Arc<Tenant>> {
         let tenants = lock(&self.port.tenants);
         tenants.iter().find(|tenant| tenant.core.node == node && node != self.tenant.core.node).cloned()
