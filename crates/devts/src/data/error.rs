@@ -106,19 +106,7 @@ const RECOVERY_HINT: &str = "move the directory away. The node then gets a new i
 impl fmt::Display for DataError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            DataError::Io { file, source } if is_full(source) => {
-                write!(f, "cannot write {file} because the disk is full: free some space")
-            }
-            DataError::Io { file, source } => match source.kind() {
-                ErrorKind::NotADirectory => {
-                    f.write_str("the path is not a directory: configure a directory instead")
-                }
-                ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => write!(
-                    f,
-                    "cannot write {file}: grant this process write access, or use another directory"
-                ),
-                _ => write!(f, "cannot read or write {file}"),
-            },
+            DataError::Io { file, source } => describe_io(f, file, source),
             DataError::InUse => f.write_str(
                 "another node uses the directory: stop it, or give each node its own. Within one \
                      process, call `stop`: dropping a handle does not stop its node",
@@ -175,6 +163,17 @@ impl fmt::Display for DataError {
                 )
             }
         }
+    }
+}
+
+fn describe_io(f: &mut fmt::Formatter<'_>, file: &str, source: &std::io::Error) -> fmt::Result {
+    match source.kind() {
+        _ if is_full(source) => write!(f, "cannot write {file} because the disk is full: free some space"),
+        ErrorKind::NotADirectory => f.write_str("the path is not a directory: configure a directory instead"),
+        ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
+            write!(f, "cannot write {file}: grant this process write access, or use another directory")
+        }
+        _ => write!(f, "cannot read or write {file}"),
     }
 }
 

@@ -104,12 +104,14 @@ impl Driver {
             Command::Stats(tx) => tx.send(self.stats(now)),
             Command::Why { node, tx } => tx.send(self.why(now, node)),
             Command::Stop => self.begin_stop(now),
-            Command::ExtendStop(time) => {
-                if let Some(stopping) = &mut self.stopping {
-                    stopping.deadline = stopping.deadline.max(now + time);
-                }
-            }
+            Command::ExtendStop(time) => self.extend_stop(now + time),
             Command::Drained => self.note_drained(now),
+        }
+    }
+
+    fn extend_stop(&mut self, until: Instant) {
+        if let Some(stopping) = &mut self.stopping {
+            stopping.deadline = stopping.deadline.max(until);
         }
     }
 

@@ -138,19 +138,21 @@ impl Checks {
 
     /// Waits until every instance has seen the digest of each other replica of the map change.
     fn digests_arrive(&mut self) -> Result {
-        let digests = |checks: &mut Checks, index| {
-            let digests = checks.numbers(index, "digests")?;
-            require(digests.len() == INSTANCES - 1, format!("{} has {digests:?}", checks.name(index)))?;
-            Ok::<_, Error>(digests)
-        };
-        let first = (0..INSTANCES).map(|index| self.until_ok("digests", |checks| digests(checks, index)));
-        for (index, first) in first.collect::<Result<Vec<_>>>()?.into_iter().enumerate() {
+        for index in 0..INSTANCES {
+            let first = self.until_ok("digests", |checks| checks.digests_of_peers(index))?;
             self.until_ok("digests", |checks| {
-                let are_new = digests(checks, index)?.iter().all(|(node, now)| first.get(node) != Some(now));
+                let are_new =
+                    checks.digests_of_peers(index)?.iter().all(|(node, now)| first.get(node) != Some(now));
                 require(are_new, format!("{} still has one of {first:?}", checks.name(index)))
             })?;
         }
         Ok(())
+    }
+
+    fn digests_of_peers(&mut self, index: usize) -> Result<BTreeMap<String, u64>> {
+        let digests = self.numbers(index, "digests")?;
+        require(digests.len() == INSTANCES - 1, format!("{} has {digests:?}", self.name(index)))?;
+        Ok(digests)
     }
 
     fn only_running_instances_are_present(&mut self) -> Result {
