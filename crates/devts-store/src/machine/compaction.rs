@@ -2,7 +2,6 @@
 //!
 //! A compaction also measures the size of the state, and takes the samples that nodes compare.
 
-use super::base::EncodedState;
 use super::compactor::{Source, Task};
 use super::replay::DecodedMachine;
 use super::samples::{MIN_INTERVAL, MIN_PERIOD, Sample, Samples, starts_period};
@@ -25,8 +24,8 @@ const ROUTINE_LEN: usize = 2 << 20;
 /// If the last compaction has measured at most this size, encoding the running state in a turn is far less
 /// work than a replay of its commands.
 const SMALL_STATE: usize = 64 << 10;
-/// One in this many compactions of a small state is checked with a replay. Samples alone would check only the
-/// last few commands of a busy store, and so could miss a field that is not serialized.
+/// One in this many compactions from the served state is checked with a replay. Samples alone would check
+/// only the last few commands of a busy store, and so could miss a field that is not serialized.
 const CHECKED_ONE_IN: u32 = 8;
 /// The largest [`likely_len`] that a turn encodes, unless a backup needs a state that is known to have
 /// diverged.
@@ -38,8 +37,16 @@ const LARGE_STATE: usize = 16 << 20;
 /// A compaction that also takes a sample. All nodes choose the same commands for this, so they can compare.
 struct Sampling {
     index: u64,
-    /// The encoding of the running state after that command, unless the state is too large.
-    served: Option<EncodedState>,
+    source: Source,
+}
+
+/// What replays have shown about the [cheap copies](super::Machine::cheap_copy) of the running state.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Copies {
+    #[default]
+    Untested,
+    Trusted,
+    Distrusted,
 }
 
 /// The compaction schedule of a state. It is reset when the state is replaced.
@@ -59,8 +66,9 @@ pub(crate) struct Compaction {
     /// they all differ from the running state, so they alone would never reveal a field that is not
     /// serialized.
     replayed_samples: usize,
-    /// The number of compactions of a small state since one was checked with a replay.
+    /// The number of compactions from the served state since one was checked with a replay.
     unchecked: u32,
+    copies: Copies,
     /// The last command, and when to sample the state after it if no other command follows.
     idle: (u64, Option<Duration>),
 }
@@ -118,10 +126,7 @@ impl Compaction {
         // Until a skipped command is folded into the state, snapshots and backups contain it.
         let has_skipped = running.last_skipped > self.last_index.max(encoded.base().index);
         match self.planned.take() {
-            Some(Sampling { index, served }) => {
-                let source = served.map_or(Source::Replay, Source::ServedAndReplay);
-                Some(Task { index, source, takes_sample: true })
-            }
+            Some(Sampling { index, source }) => Some(Task { index, source, takes_sample: true }),
             None if (has_skipped && !self.has_failed) || self.is_due(encoded, now) => {
                 let source = self.choose_source(running, encoded);
                 Some(Task { index: encoded.last(), source, takes_sample: false })
@@ -133,10 +138,38 @@ impl Compaction {
     /// Returns the source for a compaction that takes no sample. A replay applies every command a second
     /// time, but keeps a larger state out of the turns.
     fn choose_source(&mut self, running: &DecodedMachine, encoded: &EncodedMachine) -> Source {
+        if let Some(copy) = self.copy_of(running) {
+            let is_checked = self.is_check_due() || self.copies == Copies::Untested;
+            return if is_checked { Source::CopyAndReplay(copy) } else { Source::Copy(copy) };
+        }
         let is_small = encoded.state_len() <= SMALL_STATE && running_len(encoded) <= ROUTINE_LEN;
         let Some(served) = is_small.then(|| running.encode().ok()).flatten() else { return Source::Replay };
+        if self.is_check_due() { Source::ServedAndReplay(served) } else { Source::Served(served) }
+    }
+
+    fn is_check_due(&mut self) -> bool {
         self.unchecked = (self.unchecked + 1) % CHECKED_ONE_IN;
-        if self.unchecked == 0 { Source::ServedAndReplay(served) } else { Source::Served(served) }
+        self.unchecked == 0
+    }
+
+    /// A failed compaction is retried without a copy, which may have been the cause.
+    fn copy_of(&self, running: &DecodedMachine) -> Option<DecodedMachine> {
+        (self.copies != Copies::Distrusted && !self.has_failed).then(|| running.cheap_copy())?
+    }
+
+    pub(super) fn on_copy_reproduced(&mut self) {
+        self.unchecked = 0;
+        if self.copies == Copies::Untested {
+            self.copies = Copies::Trusted;
+        }
+    }
+
+    /// Called when a replay has differed. A copy may be the cause, even an earlier one that was stored, so
+    /// the next sample encodes the running state itself.
+    pub(super) fn distrust_copies(&mut self) {
+        if std::mem::replace(&mut self.copies, Copies::Distrusted) != Copies::Distrusted {
+            self.idle = (0, None);
+        }
     }
 
     pub(super) fn succeeded(&mut self, index: u64, started: Duration, now: Duration) {
@@ -203,10 +236,15 @@ impl Compaction {
         }
     }
 
+    /// The running state itself comes first, because only it shows what every copy leaves out.
     fn plan(&mut self, running: &DecodedMachine, encoded: &EncodedMachine, max_len: usize) {
         let served = (likely_len(encoded) <= max_len).then(|| running.encode().ok()).flatten();
         self.replayed_samples = if served.is_some() { 0 } else { self.replayed_samples + 1 };
-        self.planned = Some(Sampling { index: encoded.last(), served });
+        let source = match served {
+            Some(served) => Source::ServedAndReplay(served),
+            None => self.copy_of(running).map_or(Source::Replay, Source::CopyAndReplay),
+        };
+        self.planned = Some(Sampling { index: encoded.last(), source });
     }
 
     /// Returns why timers must not fire, if they must not.

@@ -28,6 +28,11 @@ pub(crate) enum Source {
     Served(EncodedState),
     /// As `Served`, and a replay checks that the commands reproduce that state.
     ServedAndReplay(EncodedState),
+    /// This is a copy of the running state.
+    Copy(DecodedMachine),
+    /// As `Replay`, and this copy of the running state is compared with the result. The copy may be what is
+    /// wrong, so it is not stored.
+    CopyAndReplay(DecodedMachine),
 }
 
 /// The result of a compaction.
@@ -35,8 +40,9 @@ pub(crate) struct Compacted {
     pub(super) base: BaseState,
     pub(super) profile: Profile,
     pub(super) sample: Option<Sample>,
-    /// False if a replay was compared with the served state, and differs from it.
+    /// False if a replay was compared with the served state or its copy, and differs from it.
     pub(super) is_reproduced: bool,
+    pub(super) has_compared_copy: bool,
 }
 
 /// What a compaction needs from the running machine.
@@ -52,30 +58,29 @@ impl Compactor {
     /// Folds the commands up to the task's index into a new base.
     pub(super) fn compact(&self, encoded: &EncodedMachine, task: Task) -> Result<Compacted, String> {
         let Task { index, source, takes_sample } = task;
-        let (state, profile, replayed) = match source {
-            Source::Replay => {
-                let (state, profile) = self.replay_and_verify(encoded, index)?;
-                (state, profile, None)
-            }
-            Source::Served(state) => {
-                let profile = self.verify_served(encoded, &state.state)?;
-                (state, profile, None)
-            }
+        let has_compared_copy = matches!(source, Source::CopyAndReplay(_));
+        // `other` is the digest of the side that is not stored, if both a replay and the served state are at hand.
+        let ((state, profile), other) = match source {
+            Source::Replay => (self.replay_and_verify(encoded, index)?, None),
+            Source::Served(state) => (self.verify_served(encoded, state)?, None),
             Source::ServedAndReplay(state) => {
                 let replayed = self.replay(encoded, index, |_, _| false)?.0.digest()?;
-                let profile = self.verify_served(encoded, &state.state)?;
-                (state, profile, Some(replayed))
+                (self.verify_served(encoded, state)?, Some(replayed))
+            }
+            Source::Copy(copy) => (self.write_and_verify(encoded, copy)?, None),
+            Source::CopyAndReplay(copy) => {
+                let copied = copy.write(&self.scratch)?.digest()?;
+                drop(copy);
+                (self.replay_and_verify(encoded, index)?, Some(copied))
             }
         };
-        let digest = (takes_sample || replayed.is_some()).then(|| state.digest()).transpose()?;
-        let is_reproduced = match (replayed, digest) {
-            (Some(replayed), Some(served)) => replayed.content == served.content,
-            _ => true,
-        };
+        let digest = (takes_sample || other.is_some()).then(|| state.digest()).transpose()?;
+        let is_reproduced = other.zip(digest).is_none_or(|(other, own)| other.content == own.content);
+        let is_served = other.is_some() && (is_reproduced || !has_compared_copy);
         let sample = match digest.filter(|_| takes_sample) {
             Some(digest) => {
                 let map_order = Some(state.map_order(self.machine_type, &self.scratch, &profile)?);
-                Some(Sample { digest, map_order, is_served: replayed.is_some(), tag: 0 })
+                Some(Sample { digest, map_order, is_served, tag: 0 })
             }
             None => None,
         };
@@ -84,6 +89,7 @@ impl Compactor {
             profile,
             sample,
             is_reproduced,
+            has_compared_copy,
         })
     }
 
@@ -94,9 +100,7 @@ impl Compactor {
     ) -> Result<(EncodedState, Profile), String> {
         let mut fitting = None;
         let (state, in_use) = self.replay(encoded, index, |state, representation| {
-            fitting = self.profile.as_ref().filter(|profile| {
-                profile.representation == representation && profile.fits(&self.round_trip(state))
-            });
+            fitting = self.fitting_profile(state, representation);
             fitting.is_some()
         })?;
         let profile = match fitting {
@@ -106,14 +110,42 @@ impl Compactor {
         Ok((state, profile))
     }
 
-    fn verify_served(&self, encoded: &EncodedMachine, state: &Blob) -> Result<Profile, String> {
-        let round_trip = self.round_trip(state);
-        if let Some(profile) = self.profile.as_ref().filter(|profile| profile.fits(&round_trip)) {
-            return Ok(profile.clone());
-        }
+    fn write_and_verify(
+        &self,
+        encoded: &EncodedMachine,
+        copy: DecodedMachine,
+    ) -> Result<(EncodedState, Profile), String> {
+        let mut fitting = None;
+        let state = copy.write_and_verify(&self.scratch, |state, representation| {
+            fitting = self.fitting_profile(state, representation);
+            fitting.is_some()
+        })?;
+        drop(copy);
+        let profile = fitting.cloned().map_or_else(|| self.new_profile(encoded, &state.state), Ok)?;
+        Ok((state, profile))
+    }
+
+    fn verify_served(
+        &self,
+        encoded: &EncodedMachine,
+        state: EncodedState,
+    ) -> Result<(EncodedState, Profile), String> {
+        let fitting = self.profile.as_ref().filter(|profile| profile.fits(&self.round_trip(&state.state)));
+        let profile = fitting.cloned().map_or_else(|| self.new_profile(encoded, &state.state), Ok)?;
+        Ok((state, profile))
+    }
+
+    /// Returns the profile of the old base, if it is that of this encoding too.
+    fn fitting_profile(&self, state: &Blob, representation: Representation) -> Option<&Profile> {
+        let profile = self.profile.as_ref()?;
+        (profile.representation == representation && profile.fits(&self.round_trip(state))).then_some(profile)
+    }
+
+    /// Verifies a state in full that was not built from the old base.
+    fn new_profile(&self, encoded: &EncodedMachine, state: &Blob) -> Result<Profile, String> {
         let (old_state, in_use) = DecodedMachine::read(self.machine_type, encoded.base())?;
         drop(old_state); // there is memory for only one copy beside the running state
-        Profile::of(&round_trip, in_use)
+        Profile::of(&self.round_trip(state), in_use)
     }
 
     /// Replays the commands up to `index` on the old base, and encodes the result. Also returns the fields

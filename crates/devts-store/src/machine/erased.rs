@@ -41,6 +41,8 @@ pub(crate) trait AnyMachine: Any + Send {
     /// Encodes the state in pieces. If it is format sensitive, the caller must check that the result decodes.
     fn write(&self, representation: Representation, out: &mut dyn FnMut(&[u8])) -> Result<CborNotes, String>;
 
+    fn cheap_copy(&self) -> Option<Box<dyn AnyMachine>>;
+
     fn publish_gauges(&self, node: &Cluster, time: Duration);
 
     fn query(&self, query: &[u8], time: Duration) -> Option<Vec<u8>>;
@@ -58,6 +60,10 @@ impl<M: Machine> AnyMachine for M {
 
     fn write(&self, representation: Representation, out: &mut dyn FnMut(&[u8])) -> Result<CborNotes, String> {
         state_codec::write(self, representation == Representation::HumanReadable, out)
+    }
+
+    fn cheap_copy(&self) -> Option<Box<dyn AnyMachine>> {
+        Some(Box::new(Machine::cheap_copy(self)?))
     }
 
     fn publish_gauges(&self, node: &Cluster, time: Duration) {

@@ -3,7 +3,7 @@
 
 use super::base::EncodedState;
 use super::envelope::Envelope;
-use super::erased::{AnyMachine, AnyReply, MachineType};
+use super::erased::{AnyMachine, AnyReply, MachineType, Representation};
 use super::events::collector::Collector;
 use super::field_set::FieldSet;
 use super::fields::FieldUsage;
@@ -16,6 +16,7 @@ use super::stored_sample::StoredSample;
 use super::timers::{PendingTimers, Refusals};
 use super::{At, head};
 use crate::format::head::BaseContents;
+use crate::storage::blob::Blob;
 use crate::storage::encoded::{BaseState, EncodedMachine, freed_in_steps};
 use crate::storage::scratch::Scratch;
 use crate::triage::shortage::Shortage;
@@ -106,8 +107,24 @@ impl DecodedMachine {
 
     /// Like [`encode`](Self::encode), but puts a large encoding into a file. This blocks.
     pub(super) fn write(&self, scratch: &Scratch) -> Result<EncodedState, String> {
-        let (state, ()) = write_state(self.machine_type, scratch, || Ok((&*self.state, ())), |_, _| false)?;
+        self.write_and_verify(scratch, |_, _| false)
+    }
+
+    /// See [`write_state`] for `verify`.
+    pub(super) fn write_and_verify(
+        &self,
+        scratch: &Scratch,
+        verify: impl FnMut(&Blob, Representation) -> bool,
+    ) -> Result<EncodedState, String> {
+        let (state, ()) = write_state(self.machine_type, scratch, || Ok((&*self.state, ())), verify)?;
         Ok(EncodedState { state, timers: self.timers.clone(), time: self.time })
+    }
+
+    /// See [`Machine::cheap_copy`](super::Machine::cheap_copy). It only reads the state, so a panic is no
+    /// reason to stop the node.
+    pub(super) fn cheap_copy(&self) -> Option<DecodedMachine> {
+        let state = LendableState::new(catch(|| self.state.cheap_copy()).ok()??);
+        Some(DecodedMachine { state, timers: self.timers.clone(), ..*self })
     }
 
     /// Like [`load`](Self::load), but keeps a replaced base in memory.

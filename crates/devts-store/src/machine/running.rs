@@ -326,7 +326,7 @@ impl RunningMachine {
         result: Result<Compacted, String>,
         node: &Cluster,
     ) -> Option<BaseState> {
-        let Compacted { base, profile, sample, is_reproduced } = match result {
+        let Compacted { base, profile, sample, is_reproduced, has_compared_copy } = match result {
             Ok(compacted) => compacted,
             Err(why) => {
                 self.compaction.failed(running.index, running.started, node.now());
@@ -349,7 +349,18 @@ impl RunningMachine {
             log_line(node, Level::Info, text);
         }
         self.compaction.succeeded(running.index, running.started, node.now());
+        if has_compared_copy && is_reproduced {
+            self.compaction.on_copy_reproduced();
+        } else if has_compared_copy {
+            let text = format!(
+                "`cheap_copy` of `{}` differs from a replay, so this node no longer uses it. Either the copy \
+                 omits a field, or `apply` depends on one that is not serialized",
+                self.machine_type.name
+            );
+            log_line(node, Level::Warn, text);
+        }
         if !is_reproduced {
+            self.compaction.distrust_copies();
             self.has_diverged = true;
             self.not_reproduced_at.get_or_insert(base.index);
             let text = not_reproduced(self.machine_type, base.index);

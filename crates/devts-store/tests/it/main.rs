@@ -10,6 +10,7 @@ mod background_work;
 mod bootstrap;
 mod bugs;
 mod catch_up;
+mod cheap_copies;
 mod clocks;
 mod copies;
 mod data_loss;

@@ -12,6 +12,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Applies the commands on a single node, which neither restarts nor compacts its state. Returns the verdict,
 /// and the replies.
@@ -250,4 +252,41 @@ fn check_accepts_maps_whose_order_is_irrelevant_or_the_same_everywhere() {
     assert_eq!(check::<Waiting<BTreeMap<u8, u8>>>(imports()).0, Ok(()));
     let one_by_one = (0..40).map(|customer| vec![customer ^ 21]);
     assert_eq!(check::<Waiting<IndexMap<u8, u8>>>(one_by_one).0, Ok(()));
+}
+
+/// Its copies share the counter.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct SharedCounter(#[serde(with = "shared")] Arc<AtomicU64>);
+
+mod shared {
+    use super::{Arc, AtomicU64, Deserialize, Serialize};
+
+    pub(super) fn serialize<S: serde::Serializer>(counter: &AtomicU64, to: S) -> Result<S::Ok, S::Error> {
+        counter.serialize(to)
+    }
+
+    pub(super) fn deserialize<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Arc<AtomicU64>, D::Error> {
+        AtomicU64::deserialize(from).map(Arc::new)
+    }
+}
+
+impl Machine for SharedCounter {
+    const NAME: &'static str = "counter";
+    type Command = u64;
+    type Reply = ();
+
+    fn apply(&mut self, amount: u64, _: &mut At) {
+        self.0.fetch_add(amount, Ordering::Relaxed);
+    }
+
+    fn cheap_copy(&self) -> Option<Self> {
+        Some(self.clone())
+    }
+}
+
+#[test]
+fn cheap_copy_that_a_command_changes_is_reported() {
+    assert_eq!(check::<SharedCounter>([0, 0]).0, Ok(()));
+    let violation = check::<SharedCounter>([0, 1]).0.unwrap_err();
+    assert!(violation.starts_with("the result of `cheap_copy` differs"), "{violation}");
 }

@@ -29,7 +29,7 @@ pub enum Code {
     AuthFailed = -115,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Tree {
     pub znodes: Znodes,
     pub sessions: Sessions,
@@ -115,6 +115,10 @@ impl Machine for Tree {
             }
         }
         Ok(Applied { zxid: self.zxid, outcome })
+    }
+
+    fn cheap_copy(&self) -> Option<Tree> {
+        Some(self.clone())
     }
 
     /// A full store still needs sessions, or no client could delete anything.

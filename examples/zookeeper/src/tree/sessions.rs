@@ -44,7 +44,7 @@ pub enum Refusal {
     ClientIsAhead,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Session {
     password: Bytes,
     timeout: Duration,
@@ -59,8 +59,9 @@ impl Session {
     }
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Sessions {
+    /// Cloning this takes about as long as a tick, which visits every session.
     by_id: BTreeMap<u64, Session>,
     /// The time of the last tick, and the term of its leader.
     last_tick: Duration,

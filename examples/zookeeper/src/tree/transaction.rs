@@ -6,6 +6,7 @@ use super::{Change, Code, EventType, path};
 use bytes::Bytes;
 use devts_store::At;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// As the expected version of an operation, this matches every version.
 pub const ANY_VERSION: i32 = -1;
@@ -93,7 +94,7 @@ struct Transaction<'a> {
     znodes: &'a mut Znodes,
     at: &'a At,
     /// What each changed path held before.
-    undo: Vec<(String, Option<Box<Znode>>)>,
+    undo: Vec<(String, Option<Arc<Znode>>)>,
     changes: Vec<Change>,
 }
 
@@ -210,7 +211,7 @@ impl<'a> Transaction<'a> {
 
     fn write(&mut self, path: String, znode: Znode) -> Written {
         let stat = znode.stat();
-        self.put(&path, Some(Box::new(znode)));
+        self.put(&path, Some(Arc::new(znode)));
         Written { path, stat }
     }
 
@@ -227,14 +228,14 @@ impl<'a> Transaction<'a> {
         change(&mut parent.meta);
         parent.meta.pzxid = self.at.index();
         self.record(EventType::ChildrenChanged, path, &parent.acl);
-        self.put(path, Some(Box::new(parent)));
+        self.put(path, Some(Arc::new(parent)));
     }
 
     fn record(&mut self, event: EventType, path: &str, acl: &Acl) {
         self.changes.push(Change::Znode { event, path: path.into(), acl: acl.clone() });
     }
 
-    fn put(&mut self, path: &str, znode: Option<Box<Znode>>) {
+    fn put(&mut self, path: &str, znode: Option<Arc<Znode>>) {
         self.undo.push((path.into(), self.znodes.put(path, znode)));
     }
 

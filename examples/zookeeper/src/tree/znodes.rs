@@ -4,8 +4,9 @@ use super::Code;
 use super::acl::Acl;
 use super::path::{RESERVED, ROOT};
 use bytes::Bytes;
+use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Znode {
@@ -47,12 +48,13 @@ impl Znode {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+/// The collections are persistent: a clone shares all that has not changed since.
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Znodes {
-    /// By [`key`]. The values are boxed, because the nodes of a B-tree are often half empty.
-    all: BTreeMap<String, Box<Znode>>,
+    /// By [`key`].
+    all: OrdMap<String, Arc<Znode>>,
     /// The owner and the path of each ephemeral znode.
-    ephemerals: BTreeSet<(u64, String)>,
+    ephemerals: OrdSet<(u64, String)>,
 }
 
 /// Replaces the last slash with a character that sorts first, so that siblings are next to each other.
@@ -68,9 +70,9 @@ impl Default for Znodes {
         let paths = [(ROOT, 1), (RESERVED, 2), ("/zookeeper/config", 0), ("/zookeeper/quota", 0)];
         let all = paths.map(|(path, children)| {
             let meta = Meta { children, ..Meta::default() };
-            (key(path), Box::new(Znode { data: Some(Bytes::new()), acl: Acl::default(), meta }))
+            (key(path), Arc::new(Znode { data: Some(Bytes::new()), acl: Acl::default(), meta }))
         });
-        Znodes { all: all.into(), ephemerals: BTreeSet::new() }
+        Znodes { all: all.into_iter().collect(), ephemerals: OrdSet::new() }
     }
 }
 
@@ -84,7 +86,7 @@ impl Znodes {
         if path.contains('\0') {
             return Err(Code::NoNode);
         }
-        self.all.get(&key(path)).map(Box::as_ref).ok_or(Code::NoNode)
+        self.all.get(&key(path)).map(Arc::as_ref).ok_or(Code::NoNode)
     }
 
     /// Returns the names of a znode's children.
@@ -100,8 +102,8 @@ impl Znodes {
     }
 
     /// Adds, replaces or removes a znode, and returns the previous one.
-    pub(super) fn put(&mut self, path: &str, znode: Option<Box<Znode>>) -> Option<Box<Znode>> {
-        let owner_of = |znode: &Option<Box<Znode>>| znode.as_ref().map_or(0, |znode| znode.meta.owner);
+    pub(super) fn put(&mut self, path: &str, znode: Option<Arc<Znode>>) -> Option<Arc<Znode>> {
+        let owner_of = |znode: &Option<Arc<Znode>>| znode.as_ref().map_or(0, |znode| znode.meta.owner);
         let owner = owner_of(&znode);
         let previous = match znode {
             Some(znode) => self.all.insert(key(path), znode),

@@ -27,6 +27,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 ///   so keep the state of a test small.
 /// - The state can be stored after each command. It cannot if it holds a time before 1970, for example, or a
 ///   value that its own `Deserialize` refuses.
+/// - A [cheap copy](Machine::cheap_copy) equals the state, and the next command leaves it unchanged.
 /// - A node omits no events of a command without sending `Lagged` to its subscribers, and repeats none unless
 ///   it has lost its Raft log.
 /// - Each command is applied at most once, and never after an error that says it was not applied.

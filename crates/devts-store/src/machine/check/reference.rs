@@ -100,10 +100,18 @@ impl<M: Machine> Reference<M> {
         }
         let copies = [self.lasting_copy.take(), self.new_copy.take()];
         let first_timer = self.instance.timers.iter().next().map(|(_, timer)| timer.command.clone());
+        let cheap_copy =
+            Machine::cheap_copy(&self.instance.state).map(|copy| (copy, content_of(&self.instance.state)));
         let Applied { outcome, has_events } = self.instance.apply(input)?;
         let command = || name_command::<M>(input.index, input.command().or(first_timer.as_deref()));
 
-        let mut violation = None;
+        let mut violation = cheap_copy.filter(|(copy, before)| content_of(copy) != *before).map(|_| {
+            format!(
+                "the result of `cheap_copy` differs from the state before {}. It must have every field, and share \
+                 nothing that a command changes",
+                command()
+            )
+        });
         for copy in copies.into_iter().flatten() {
             match copy.follow(input, &self.instance, &outcome) {
                 Ok(copy) => self.offer_lasting_copy(copy, input.index),
@@ -197,6 +205,10 @@ impl<M: Machine> Instance<M> {
         }
         Ok(self)
     }
+}
+
+fn content_of(state: &dyn AnyMachine) -> Option<u64> {
+    Some(digest_of(state.encode().ok()?)?.content)
 }
 
 fn digest_of(encoded: Bytes) -> Option<Digest> {

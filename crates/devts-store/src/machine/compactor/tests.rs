@@ -236,6 +236,16 @@ fn state_is_decoded_once_for_the_replay_and_once_to_verify_it() {
 }
 
 #[test]
+fn copy_is_decoded_only_to_verify_it() {
+    with_both_maps(|mut stored| {
+        stored.push(&Change::Put(50, record(Origin::Address([10, 0, 0, 1].into()))));
+        let copy = Source::Copy(stored.load());
+        DECODINGS.set(0);
+        assert_eq!((stored.compact_until(stored.encoded.last(), copy), DECODINGS.get()), (Ok(()), 1));
+    });
+}
+
+#[test]
 fn human_readable_representation_is_used_only_while_the_state_needs_it() {
     with_both_maps(|mut stored| {
         let buffered = || record(Origin::Buffered(Buffered::Address([10, 0, 0, 1].into())));
@@ -285,7 +295,9 @@ fn one_record_that_changes_when_it_is_decoded_fails_the_compaction() {
         with_both_maps(|mut stored| {
             assert_eq!(stored.compact(Change::PutTwice(key)), Err(CHANGES.into()));
             let served = Source::Served(stored.load().encode().unwrap());
-            assert_eq!(stored.compact_until(stored.encoded.last(), served), Err(CHANGES.into()));
+            for source in [served, Source::Copy(stored.load()), Source::CopyAndReplay(stored.load())] {
+                assert_eq!(stored.compact_until(stored.encoded.last(), source), Err(CHANGES.into()));
+            }
         });
     }
 }
