@@ -99,6 +99,7 @@
 #[path = "private.rs"]
 pub mod __private;
 mod api;
+mod batching;
 mod client;
 #[cfg(feature = "cron")]
 mod cron;

@@ -52,6 +52,7 @@ fn membership(table: &mut Table) {
 
 fn replication(table: &mut Table) {
     table.on(Server::on_packet);
+    table.on(Server::on_notice);
     table.on(Server::on_snapshot_request);
     table.on_channel(|server, offer, channel, cx| server.on_snapshot_offer(offer, channel, cx));
     table.on_channel(|server, _: ResumeSnapshot, channel, _| server.on_snapshot_resumed(channel));
@@ -83,8 +84,8 @@ fn calls_of_replicas(table: &mut Table) {
         true => handlers::propose(server, propose, reply, cx),
         false => reply.send(ClientResponse::Refused(Refusal::NotLeader)),
     });
-    table.on(Server::on_commands);
-    table.on(Server::on_next_commands);
+    table.on_deferred(Server::on_commands);
+    table.on_deferred(Server::on_next_commands);
     table.on(|server, ProposalPosition { id, at }, _| server.on_write_placed(id, at));
 }
 

@@ -107,7 +107,7 @@ impl<M: Machine> StoreHandle<M> {
     }
 
     /// Returns the current entries under `prefix`, and a stream of all later changes to keys with that
-    /// prefix. A follower of an idle store learns of a change with the next heartbeat, within 200 ms.
+    /// prefix. In a busy store, a follower learns of a change a few milliseconds after the leader.
     ///
     /// A watcher that falls behind by more than 1 MiB gets [`FeedItem::Lagged`](devts::FeedItem::Lagged) in
     /// place of the oldest changes. If the node catches up from a snapshot, the number of missed changes is

@@ -108,6 +108,16 @@ pub(crate) struct Echo {
     pub(crate) round: u64,
 }
 
+/// Tells a follower how far the log is committed. Unlike a heartbeat, it gets no response.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.notice", background)]
+pub(crate) struct Notice {
+    pub(crate) leader: Attestation,
+    pub(crate) committed: u64,
+    /// The end of the leader's durable log, if the receiver may commit whatever it has fsynced of that.
+    pub(crate) durable: Option<u64>,
+}
+
 /// A [`ClientRequest::Read`] that needs no round if its sender and the leader are a quorum.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.read-index", reply = ClientResponse, background)]

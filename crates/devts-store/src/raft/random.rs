@@ -3,7 +3,7 @@
 //!
 //! It checks that all replicas apply the same writes, that each term has at most one leader, that a read
 //! reflects every entry that was applied anywhere before it, and that no replica is ahead of its disk in what
-//! it acknowledges or applies.
+//! it acknowledges or applies. A leader sends early notices to any peer at any time.
 //!
 //! After changing `replica`, run more seeds: `DEVTS_SIM_RUNS=20000 cargo test --release -p devts-store
 //! --lib replicas_agree`.
@@ -12,8 +12,8 @@ mod changes;
 mod history;
 mod host;
 
-use super::message::{Attestation, Echo, Packet, Ping};
-use super::replica::{Packets, Replica};
+use super::message::{Attestation, Echo, Notice, Packet, Ping};
+use super::replica::Packets;
 use crate::from_seeds::from_seeds;
 use crate::storage::map::{Precondition, Write};
 use crate::storage::record::{Configuration, DiskId};
@@ -35,6 +35,7 @@ enum Message {
     Raft(Packet),
     Ping(Ping),
     Echo(Echo),
+    Notice(Notice),
     /// A request for a read index, with [`Read::seen`].
     Read(Attestation, u64),
 }
@@ -79,6 +80,7 @@ impl World {
         match &message {
             Message::Raft(packet) => disk.check_promise(packet),
             Message::Ping(Ping { leader: sender, .. })
+            | Message::Notice(Notice { leader: sender, .. })
             | Message::Echo(Echo { follower: sender, .. })
             | Message::Read(sender, _) => disk.check_term(sender.term),
         }
@@ -92,10 +94,16 @@ impl World {
     /// Processes the replica's output as `Member::advance` does, which may put off sending and applying.
     fn advance(&mut self, id: DiskId) {
         let [sends, applies] = [(); 2].map(|()| self.below(4) > 0);
+        let [waits, noticed] = [(); 2].map(|()| 1 + self.below(3 * HOSTS));
         let host = &mut self.hosts[id as usize];
+        host.commit_early(&mut self.history);
         let mut packets = host.catch_up(&mut self.history, self.now);
         host.write_if_needed();
-        packets.extend(host.replica.iter_mut().filter(|_| sends).flat_map(Replica::take_packets));
+        if let Some(replica) = host.replica.as_mut().filter(|_| sends) {
+            packets.extend(replica.take_packets(|to| to != waits));
+        }
+        let peer = host.replica.as_mut().filter(|replica| replica.peers().any(|peer| peer == noticed));
+        let notice = peer.and_then(|replica| replica.notice_for(noticed, true));
         if applies {
             packets.extend(host.perform_effects(&mut self.history));
         }
@@ -103,6 +111,7 @@ impl World {
             self.history.check_leader(replica, &mut host.reads);
         }
         self.send_packets(packets);
+        notice.into_iter().for_each(|notice| self.send(id, noticed, Message::Notice(notice)));
     }
 
     fn complete_write(&mut self, id: DiskId) {
@@ -137,6 +146,7 @@ impl World {
                 replica.echo(ping).into_iter().for_each(|echo| self.send(to, from, Message::Echo(echo)));
             }
             Message::Echo(echo) => replica.on_echo(echo),
+            Message::Notice(notice) => replica.on_notice(notice),
             Message::Read(follower, seen) => {
                 if replica.is_ready() && replica.is_confirmed_by(follower) {
                     self.history.check_read(replica.read_index(), seen);
@@ -254,13 +264,16 @@ fn replicas_agree() {
     let mut entries = 0;
     let mut reads = 0;
     let mut retained_reads = 0;
+    let mut early_commits = 0;
     let seeds = from_seeds("cargo test -p devts-store --lib replicas_agree", |seed| {
         let mut world = World::new(seed, HOSTS);
         (0..STEPS).for_each(|_| world.step());
         entries += world.history.seen();
         reads += world.history.reads;
         retained_reads += world.history.retained_reads;
+        early_commits += world.history.early_commits;
     });
+    assert!(seeds == 1 || early_commits > seeds, "only {early_commits} early commits");
     assert!(seeds == 1 || retained_reads > seeds, "only {retained_reads} reads of the retained log");
     assert!(
         seeds == 1 || entries > 20 * seeds && reads > 5 * seeds,

@@ -60,15 +60,18 @@ pub(crate) struct Replica {
     applied: u64,
     /// The digests of the map after the most recent entries, with their indexes, newest first.
     digests: VecDeque<(u64, u64)>,
-    /// The commit index that was recovered from the journal. `noraft` does not restore it, but relearns it
-    /// from the leader.
-    recovered_commit: u64,
+    /// The commit index from the journal or from a notice. `noraft` learns its own only from appends.
+    known_commit: u64,
+    /// The furthest position in an early [notice](notices) that this replica has sent or received.
+    announced: Position,
     pending: Pending,
     durability: Durability,
     /// The packets that leave when the write in progress has completed.
     promises_of_write: Packets,
     /// The end of the log when packets were last taken.
     sent_until: u64,
+    /// The size of the proposals after it.
+    unsent_bytes: usize,
     /// The commit index in the last effects that were taken.
     released_commit: u64,
     /// The latest acknowledgement of each follower that is ahead of this leader's disk.
@@ -93,7 +96,7 @@ pub(crate) struct Replica {
     echoed: SortedMap<DiskId, Round>,
     broadcasts: Broadcasts,
     /// The commit index in the last broadcast.
-    announced_commit: u64,
+    last_broadcast_commit: u64,
     /// The round of the last catch-up message to each follower.
     catch_up_rounds: SortedMap<DiskId, Round>,
     /// For each follower, the current round at the time its match index last advanced.
@@ -108,7 +111,7 @@ pub(crate) struct Replica {
 impl Replica {
     /// Creates the replica for a blank disk, with an empty map.
     #[cfg(test)]
-    pub(super) fn new_store(me: DiskId, founders: BTreeSet<DiskId>) -> Replica {
+    pub(crate) fn new_store(me: DiskId, founders: BTreeSet<DiskId>) -> Replica {
         Replica::bootstrap(me, founders, DurableState::default())
     }
 
@@ -140,11 +143,13 @@ impl Replica {
             map: saved.map,
             applied: saved.applied,
             digests: VecDeque::new(),
-            recovered_commit: committed,
+            known_commit: committed,
+            announced: Position::default(),
             pending: Pending { has_progress: true, ..Pending::default() },
             durability: Durability::new(last.index),
             promises_of_write: Packets::new(),
             sent_until: 0,
+            unsent_bytes: 0,
             released_commit: committed,
             early_acknowledgements: Vec::new(),
             installed: 0,
@@ -157,7 +162,7 @@ impl Replica {
             responded: SortedMap::new(),
             echoed: SortedMap::new(),
             broadcasts: Broadcasts::default(),
-            announced_commit: 0,
+            last_broadcast_commit: 0,
             catch_up_rounds: SortedMap::new(),
             acknowledged: SortedMap::new(),
             under_repair: BTreeSet::new(),
@@ -290,6 +295,11 @@ impl Replica {
         self.raft.config().unique_nodes().map(noraft::NodeId::get).collect()
     }
 
+    /// Returns the other voters and learners of the latest configuration.
+    pub(crate) fn peers(&self) -> impl Iterator<Item = DiskId> {
+        self.raft.peers().map(noraft::NodeId::get)
+    }
+
     /// Returns the other voters of the latest configuration, from both halves of a joint one.
     pub(crate) fn other_voters(&self) -> impl Iterator<Item = DiskId> {
         let config = self.raft.config();
@@ -314,6 +324,7 @@ impl Replica {
     pub(crate) fn propose(&mut self, proposal: Proposal) -> Option<Position> {
         let at = self.raft.propose_command();
         (!at.is_invalid()).then(|| {
+            self.unsent_bytes += proposal.len();
             self.proposals.insert(from_core(at), proposal);
             from_core(at)
         })
@@ -321,7 +332,7 @@ impl Replica {
 
     /// Broadcasts the commit index now instead of with the next heartbeat, unless an append has carried it.
     pub(crate) fn broadcast_commit(&mut self) {
-        if self.announced_commit < self.durable_commit() {
+        if self.last_broadcast_commit < self.durable_commit() {
             self.raft.heartbeat();
         }
     }
@@ -464,7 +475,7 @@ impl Replica {
 
     /// Returns the highest index that is committed, provided that the pending records get written.
     pub(crate) fn committed(&self) -> u64 {
-        self.raft.commit_index().get().max(self.recovered_commit)
+        self.raft.commit_index().get().max(self.known_commit)
     }
 
     /// Returns the term, and the committed part of the log. They may not be durable yet.
@@ -492,6 +503,7 @@ mod durability;
 mod handover;
 mod lagging;
 mod messages;
+mod notices;
 mod output;
 mod pace;
 mod proposals;

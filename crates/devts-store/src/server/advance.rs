@@ -3,8 +3,10 @@
 use super::Server;
 use super::common::Common;
 use super::context::Cx;
+use super::health::duties::Duty;
 use super::life_cycle::phase::Fault;
 use super::member::Member;
+use std::time::Duration;
 
 impl Server {
     /// See [`Member::advance`].
@@ -20,9 +22,11 @@ impl Member {
     /// one. If it inherited the span of the current turn, that caller's trace would never complete.
     pub(super) fn advance(&mut self, common: &mut Common, cx: &mut Cx) -> Result<(), Fault> {
         devts::traces::untraced(|| {
+            let now = cx.now();
+            self.observe_commits(now);
             self.serve_lagging_followers(common, cx);
-            self.send_commands(common, cx);
-            self.process_output(common, cx)?;
+            self.send_commands(common, now, cx);
+            self.process_output(common, now, cx)?;
             common.latencies.observe_commits(&self.replica, cx);
             self.review_timer(common, cx);
             self.retain_log(common, cx);
@@ -35,17 +39,24 @@ impl Member {
         })
     }
 
-    fn process_output(&mut self, common: &mut Common, cx: &mut Cx) -> Result<(), Fault> {
-        if self.persistence.is_ready_for(&self.replica) {
+    fn observe_commits(&mut self, now: Duration) {
+        let may_vote = self.may(Duty::Attest, now);
+        self.replica.commit_early(may_vote);
+        self.replication.observe(&self.replica, now);
+    }
+
+    fn process_output(&mut self, common: &mut Common, now: Duration, cx: &mut Cx) -> Result<(), Fault> {
+        let has_batch = self.replica.has_unsent_entries() && self.is_batch_due(common, now, cx);
+        let is_gathering = self.replica.has_unsent_entries() && !has_batch;
+        if !is_gathering && self.persistence.is_ready_for(&self.replica) {
             let limits = common.host.log_limits(common.machine_type, &self.replica);
             self.persistence.write_if_needed(&mut self.replica, &limits, cx);
             self.trim_log(&limits, common);
-            self.flush_packets(cx);
         }
+        self.send_output(has_batch, common, now, cx);
         if self.replica.has_effects() {
             self.perform_effects(common, cx)?;
         }
-        self.send_due_packets(cx);
         Ok(())
     }
 }

@@ -1,5 +1,6 @@
 //! `Common`: the state of a server that lasts for as long as its node runs.
 
+use super::batch_timer::BatchTimer;
 use super::context::Cx;
 use super::health::availability::Shortfall;
 use super::health::disk_errors::DiskErrors;
@@ -11,7 +12,6 @@ use super::life_cycle::notes::NoteWriter;
 use super::life_cycle::restore::downloads::Downloads;
 use super::life_cycle::restore::replace::Replacement;
 use super::life_cycle::shutdown::departure::Departure;
-use super::overlap::Overlap;
 use super::reads::Reads;
 use super::snapshots::pieces::Resumptions;
 use super::status::latencies::Latencies;
@@ -63,8 +63,7 @@ pub(super) struct Common {
     pub(super) machine: RunningMachine,
     pub(super) host: Host,
     pub(super) reads: Reads,
-    /// When a follower sends a batch of commands before the response to the previous one.
-    pub(super) forwarding: Overlap,
+    pub(super) batch_timer: BatchTimer,
     pub(super) watchers: Watchers,
     pub(super) leader_feed: LeaderFeed,
     /// The leases that this node holds or is acquiring.
@@ -109,7 +108,7 @@ impl Common {
             machine: RunningMachine::new(machine_type, scratch, triage),
             host: Host::in_memory(machine_type),
             reads: Reads::default(),
-            forwarding: Overlap::default(),
+            batch_timer: BatchTimer::default(),
             watchers: Watchers::default(),
             leader_feed: LeaderFeed::default(),
             ownerships: Vec::new(),

@@ -6,7 +6,7 @@ use super::context::Cx;
 use super::life_cycle::phase::Fault;
 use super::member::Member;
 use crate::machine::replay::DecodedMachine;
-use crate::raft::message::{Body, Packet};
+use crate::raft::message::{Body, Notice, Packet};
 
 impl Server {
     pub(crate) fn tick(&mut self, cx: &mut Cx) {
@@ -64,6 +64,13 @@ impl Server {
 
     pub(crate) fn on_packet(&mut self, packet: Packet, cx: &mut Cx) {
         self.as_member(cx, |member, common, cx| member.receive(packet, &mut None, common, cx));
+    }
+
+    pub(crate) fn on_notice(&mut self, notice: Notice, cx: &mut Cx) {
+        self.as_member(cx, |member, common, cx| {
+            member.replica.on_notice(notice);
+            member.advance(common, cx)
+        });
     }
 }
 

@@ -11,6 +11,7 @@ use super::peers::Peers;
 use super::persistence::Persistence;
 use super::proposals::Proposals;
 use super::reads::restart::Restart;
+use crate::batching::Replication;
 use crate::machine::replay::DecodedMachine;
 use crate::raft::replica::Replica;
 use crate::raft::transfers::Transfers;
@@ -39,6 +40,7 @@ pub(super) struct Member {
     pub(super) peers: Peers,
     pub(super) transfers: Transfers,
     pub(super) proposals: Proposals,
+    pub(super) replication: Replication,
     pub(super) health: Monitor,
 }
 
@@ -77,6 +79,7 @@ impl Member {
             peers,
             transfers: Transfers::default(),
             proposals: Proposals::default(),
+            replication: Replication::default(),
             health: Monitor::default(),
         }
     }

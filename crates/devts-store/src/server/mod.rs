@@ -18,6 +18,7 @@
 //! The same goes for the completion of background work. See [`epoch`](life_cycle::epoch).
 
 mod advance;
+mod batch_timer;
 mod common;
 pub(crate) mod context;
 pub(crate) mod disk_machine;
@@ -29,7 +30,6 @@ pub(crate) mod leadership;
 pub(crate) mod life_cycle;
 pub(crate) mod machine;
 mod member;
-mod overlap;
 pub(crate) mod peers;
 mod persistence;
 pub(crate) mod proposals;

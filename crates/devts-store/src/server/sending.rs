@@ -1,43 +1,43 @@
-//! Sends the replica's packets, also while it writes.
+//! Sends the replica's packets and notices, also while it writes.
 
+use super::common::Common;
 use super::context::Cx;
 use super::health::duties::Duty;
 use super::member::Member;
+use crate::batching::Outgoing;
 use crate::raft::message::Packet;
 use crate::raft::replica::Packets;
 use crate::storage::record::DiskId;
 use crate::support::logging::warn_throttled;
 use devts::errors::SendError;
+use std::time::Duration;
 
 impl Member {
-    /// Returns whether a leader sends new entries now, instead of gathering them for its next write.
-    pub(super) fn should_replicate(&mut self, cx: &Cx) -> bool {
-        if self.persistence.is_idle() {
-            return true;
-        }
-        let now = cx.now();
-        self.may(Duty::Replicate, now)
-            && !self.leadership.holds_back_entries(now)
-            && self.persistence.should_overlap(cx)
+    /// Returns whether a leader sends new entries now, instead of gathering them for its next batch.
+    pub(super) fn is_batch_due(&mut self, common: &mut Common, now: Duration, cx: &Cx) -> bool {
+        let may_send = self.persistence.is_idle()
+            || self.may(Duty::Replicate, now) && !self.leadership.holds_back_entries(now);
+        may_send && common.batch_timer.is_due(self.replication.next_batch(&self.replica, now), cx)
     }
 
-    /// Sends the packets that need not wait any longer.
-    pub(super) fn send_due_packets(&mut self, cx: &mut Cx) {
-        if !self.replica.has_packets() || !self.may(Duty::Replicate, cx.now()) {
+    /// Sends what need not wait any longer. That includes the unsent entries only if `has_batch`.
+    pub(super) fn send_output(&mut self, has_batch: bool, common: &mut Common, now: Duration, cx: &mut Cx) {
+        let may_send = self.may(Duty::Replicate, now);
+        if has_batch || !(may_send && self.replica.has_unsent_entries() && self.replication.is_quick()) {
+            self.proposals.respond_to_batches();
+        }
+        if !may_send {
             return;
         }
-        if !self.replica.has_unsent_entries() || self.should_replicate(cx) {
-            self.flush_packets(cx);
-        }
-    }
-
-    /// Sends all packets that are safe to send.
-    pub(super) fn flush_packets(&mut self, cx: &mut Cx) {
-        if self.replica.has_unsent_entries() {
-            self.persistence.on_entries_sent(cx.now());
-        }
-        let packets = self.replica.take_packets();
+        let Outgoing { packets, notices } = self.replication.take(&mut self.replica, has_batch, now);
         self.send_all(packets, cx);
+        for (to, notice) in notices {
+            self.known.members.node(to).inspect(|node| _ = cx.send(*node, notice));
+        }
+        // What is overdue waits for a write, whose turn follows anyway.
+        if let Some(deadline) = self.replication.deadline(&self.replica).filter(|deadline| *deadline > now) {
+            common.batch_timer.set(deadline, cx);
+        }
     }
 
     /// Keeps a follower's responses flowing during a slow write. Otherwise slow disks would cause one

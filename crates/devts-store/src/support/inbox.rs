@@ -29,11 +29,27 @@ struct Queue<T: Queued> {
     /// The size that the last removal of cancelled calls has left.
     kept_bytes: usize,
     shared: T::Shared,
+    threshold: Option<Threshold>,
+}
+
+/// Wakes a node that has left the calls in the inbox, once they have reached either size.
+struct Threshold {
+    calls: usize,
+    bytes: usize,
+    wake: Box<dyn FnOnce() + Send>,
+}
+
+impl<T: Queued> Queue<T> {
+    fn take_reached_threshold(&mut self) -> Option<Threshold> {
+        self.threshold
+            .take_if(|threshold| self.calls.len() >= threshold.calls || self.bytes >= threshold.bytes)
+    }
 }
 
 impl<T: Queued> Default for Inbox<T> {
     fn default() -> Inbox<T> {
-        Inbox(Mutex::new(Queue { calls: Vec::new(), bytes: 0, kept_bytes: 0, shared: T::Shared::default() }))
+        let shared = T::Shared::default();
+        Inbox(Mutex::new(Queue { calls: Vec::new(), bytes: 0, kept_bytes: 0, shared, threshold: None }))
     }
 }
 
@@ -58,6 +74,10 @@ impl<T: Queued> Inbox<T> {
         call.on_push(&mut queue.shared);
         queue.bytes += call.bytes();
         queue.calls.push(call);
+        if let Some(threshold) = queue.take_reached_threshold() {
+            drop(queue);
+            (threshold.wake)();
+        }
         was_empty.then(|| Arrivals(Some(self.clone())))
     }
 
@@ -65,6 +85,7 @@ impl<T: Queued> Inbox<T> {
         let mut queue = lock(&self.0);
         queue.bytes = 0;
         queue.kept_bytes = 0;
+        queue.threshold = None;
         let next = Vec::with_capacity(queue.calls.len()); // the same callers tend to return
         std::mem::replace(&mut queue.calls, next)
     }
@@ -81,9 +102,20 @@ impl<T: Queued> Arrivals<T> {
         self.0.take().map(|inbox| inbox.take()).unwrap_or_default()
     }
 
-    /// Returns the approximate size of the calls.
-    pub(crate) fn bytes(&self) -> usize {
-        self.0.as_ref().map_or(0, |inbox| lock(&inbox.0).bytes)
+    /// Returns the number of the calls, and their approximate size.
+    pub(crate) fn size(&self) -> (usize, usize) {
+        let queue = self.0.as_ref().map(|inbox| lock(&inbox.0));
+        queue.map_or((0, 0), |queue| (queue.calls.len(), queue.bytes))
+    }
+
+    /// Runs `wake` once the inbox has this many calls or bytes, unless it is emptied first.
+    pub(crate) fn wake_at(&self, calls: usize, bytes: usize, wake: Box<dyn FnOnce() + Send>) {
+        let due = self.0.as_ref().and_then(|inbox| {
+            let mut queue = lock(&inbox.0);
+            queue.threshold = Some(Threshold { calls, bytes, wake });
+            queue.take_reached_threshold()
+        });
+        due.into_iter().for_each(|threshold| (threshold.wake)());
     }
 }
 

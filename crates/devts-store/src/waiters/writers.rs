@@ -24,8 +24,7 @@ pub(crate) struct Writers {
     waiting: BTreeMap<Position, Writer>,
     /// Local tasks whose write was forwarded to the leader, and whose log position is not known yet.
     sent: BTreeMap<u64, Sent>,
-    /// Local tasks whose forwarded write has this position. Most get the leader's response before this node
-    /// applies the entry.
+    /// Local tasks whose forwarded write has this position.
     placed: BTreeMap<Position, FeedSender<ClientResponse>>,
     /// The uncommitted writes in each [`Namespace`] of the map.
     write_loads: [Loads; Namespace::COUNT],
@@ -203,7 +202,10 @@ impl Writers {
     ///
     /// Callers that still wait at an earlier position are refused, and may retry. Their entries are from an
     /// earlier term and were overwritten, so they can never be committed.
-    pub(crate) fn respond(&mut self, applied: &Applied) {
+    ///
+    /// Returns the sender of the entry, if it is a write that this node has appended.
+    pub(crate) fn respond(&mut self, applied: &Applied) -> Option<NodeId> {
+        let sender = self.waiting.get(&applied.position).map(|writer| writer.sender);
         self.release_commands(applied.position);
         // A command changes nothing for the forwarded writes, unless it is the first entry of a later term.
         let starts_term =
@@ -217,6 +219,7 @@ impl Writers {
                 _ => ClientResponse::Refused(Refusal::NotLeader),
             });
         }
+        sender
     }
 
     /// Refuses the forwarded writes whose term has ended without them, so that their callers retry.

@@ -33,6 +33,7 @@ const LAYERS: &[&str] = &[
     "format::record",
     "id",
     "raft",
+    "batching",
     "waiters",
     "error",
     "format::frozen_texts",

@@ -37,7 +37,7 @@ const AT_A_DISTANCE: [Row; 4] = [
     row("read at the leader", READS, Leader, 40),
     row("read at a follower", READS, Follower, 40),
     row("200 writes a second, at the leader", WRITES, Leader, 42),
-    row("200 writes a second, at a follower", WRITES, Follower, 82),
+    row("200 writes a second, at a follower", WRITES, Follower, 42),
 ];
 
 pub(super) fn measure(directory: &Path, rounds: usize) -> Result {

@@ -1,6 +1,6 @@
 //! Makes the benchmark's own process the leader or a follower of a store.
 //!
-//! A call at a follower takes a further round trip, so a result would otherwise depend on who has won the
+//! A call at a follower is forwarded to the leader, so a result would otherwise depend on who has won the
 //! first election.
 
 use super::rounds::TIMEOUT;

@@ -112,7 +112,7 @@ pub(super) mod tests {
         for _ in 0..100 {
             assert!(inbox.push(request(large.clone()).0).is_none());
         }
-        assert!(arrivals.bytes() < PRUNED_BYTES + 2 * large.len());
+        assert!(arrivals.size().1 < PRUNED_BYTES + 2 * large.len());
         assert_eq!(arrivals.take()[0].command, "awaited");
     }
 }

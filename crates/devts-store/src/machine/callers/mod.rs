@@ -5,7 +5,6 @@
 //! batch. One that the leader has refused or lost waits again in its old place, and must be admitted again.
 
 pub(crate) mod call;
-mod gathering;
 pub(crate) mod inbox;
 pub(crate) mod pacing;
 pub(crate) mod sent;
@@ -15,6 +14,7 @@ mod window;
 
 use super::check::Verifier;
 use super::erased::AnyReply;
+use crate::batching::{Backlog, Batcher, Due, ENOUGH_BYTES};
 use crate::error::StoreError;
 use crate::storage::record::Position;
 use crate::support::byte_limit::{ByteLimit, Flight};
@@ -22,7 +22,6 @@ use crate::support::lanes::{Issuer, Lane, Lanes};
 use crate::support::overload::Priority;
 use call::{Call, Pause};
 use devts::__private::Overload;
-use gathering::Gathering;
 use inbox::{Arrivals, Outcome};
 use pacing::Pacing;
 use sent::{Batch, Sendable, Sent, SentCommand};
@@ -52,7 +51,9 @@ pub(crate) struct Callers {
     /// Each lane is ordered by number.
     waiting: Lanes<VecDeque<Call>>,
     sent: Sent,
-    gathering: Gathering,
+    pub(crate) batcher: Batcher,
+    /// When the last command was sent that has got its reply in this turn.
+    last_reply_sent_at: Option<Duration>,
     window: Window,
     pacing: Pacing,
     /// The bulk calls that have been applied during the present pause, with their replies.
@@ -177,20 +178,30 @@ impl Callers {
         }
     }
 
-    /// Returns whether a larger batch is worth waiting for. See [`gathering`].
-    pub(crate) fn is_gathering(&self) -> bool {
-        // Calls in `waiting` were already delayed once, by a full batch, a refusal or a tick.
-        let arrived_bytes = || self.arrivals.as_ref().map_or(0, Arrivals::bytes);
-        self.next_waiting().is_none() && self.gathering.should_wait(!self.sent.is_empty(), arrived_bytes)
+    /// Returns when the next batch is due, which `sendable` must allow.
+    pub(crate) fn next_batch(&mut self, sendable: Sendable, now: Duration) -> Due {
+        let (calls, bytes) = match self.next_waiting() {
+            // These calls were already delayed once, by a full batch, a refusal or a tick.
+            Some(_) => (0, ENOUGH_BYTES),
+            None => self.arrivals.as_ref().map_or((0, 0), Arrivals::size),
+        };
+        let is_delivering = sendable == Sendable::NextCommands;
+        self.batcher.due(Backlog { calls, bytes, is_delivering, is_committing: !self.sent.is_empty() }, now)
     }
 
-    /// See [`Gathering::end_turn`].
+    /// Runs `wake` once the inbox has this many calls, or enough bytes for a batch.
+    pub(crate) fn wake_at(&self, calls: usize, wake: impl FnOnce() + Send + 'static) {
+        if let Some(arrivals) = &self.arrivals {
+            arrivals.wake_at(calls, ENOUGH_BYTES, Box::new(wake));
+        }
+    }
+
+    /// See [`Batcher::end_turn`].
     pub(crate) fn end_turn(&mut self, now: impl FnOnce() -> Duration) -> bool {
-        self.gathering.end_turn(self.has_waiting(), now)
-    }
-
-    pub(crate) fn on_callers_ran(&mut self) {
-        self.gathering.on_callers_ran();
+        let Some(sent_at) = self.last_reply_sent_at.take() else { return false };
+        let now = now();
+        self.batcher.on_committed(now.saturating_sub(sent_at), now);
+        self.batcher.end_turn(self.has_waiting(), || now)
     }
 
     /// Passes each waiting call to `judge` in its turn, and removes and returns the calls of the next batch.
@@ -269,6 +280,7 @@ impl Callers {
 
     /// Records that these calls are sent to the leader of `term`.
     pub(crate) fn begin_batch(&mut self, term: u64, calls: Vec<Call>, now: Duration) -> Batch {
+        self.batcher.on_started(now);
         let load = self.window.load(self.sent.len());
         let last = calls.last().map(|call| (call.id, call.request.timeout));
         if calls.last().is_some_and(|call| call.request.is_bulk()) {
@@ -314,7 +326,8 @@ impl Callers {
             if call.id == id {
                 self.served += 1;
                 self.window.on_reply(load);
-                self.gathering.on_reply(sent_at);
+                self.last_reply_sent_at = Some(sent_at);
+                self.batcher.on_reply(|| self.arrivals.as_ref().map_or(0, |arrivals| arrivals.size().0));
                 return self.reply(call, reply);
             }
             self.end(call, Err(StoreError::Unknown)); // it was in a snapshot, or an operator has skipped it

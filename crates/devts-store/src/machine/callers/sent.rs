@@ -16,15 +16,12 @@
 
 use super::call::Call;
 use super::window::Load;
+use crate::batching::MAX_IN_FLIGHT;
 use crate::storage::record::Position;
 use std::collections::VecDeque;
 use std::hash::{BuildHasherDefault, Hasher};
 use std::ops::Range;
 use std::time::Duration;
-
-/// The maximum number of batches that wait for their response. It also limits the requests for a read index,
-/// which overlap in the same way.
-pub(crate) const MAX_IN_FLIGHT: usize = 24;
 
 pub(super) struct SentCommand {
     pub(super) call: Call,

@@ -138,7 +138,7 @@ fn process_output(replica: &mut Replica, now: Duration) -> Packets {
         replica.begin_write();
         packets.extend(replica.end_write());
     }
-    packets.extend(replica.take_packets());
+    packets.extend(replica.take_packets(|_| true));
     let effects = replica.take_effects();
     while replica.apply_next(effects.commit).is_some() {}
     packets.extend(effects.snapshots.into_iter().filter_map(|to| Some((to, replica.snapshot()?))));

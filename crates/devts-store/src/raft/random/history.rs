@@ -25,6 +25,7 @@ pub(super) struct History {
     committed: Committed,
     pub(super) reads: u64,
     pub(super) retained_reads: u64,
+    pub(super) early_commits: u64,
 }
 
 impl History {

@@ -113,6 +113,16 @@ impl Host {
         }
     }
 
+    pub(super) fn commit_early(&mut self, history: &mut History) {
+        let Some(replica) = &mut self.replica else { return };
+        let before = replica.committed();
+        replica.commit_early(true);
+        if replica.committed() > before {
+            assert!(replica.committed() <= self.disk.log.last_index(), "an early commit is not durable");
+            history.early_commits += 1;
+        }
+    }
+
     /// Extends the retained log, and serves the lagging followers from it.
     pub(super) fn catch_up(&mut self, history: &mut History, now: Duration) -> Packets {
         let Some(replica) = &mut self.replica else { return Packets::new() };

@@ -71,7 +71,7 @@ impl Replica {
     /// to catch-up.
     fn broadcast(&mut self, mut message: Message) {
         if let Message::AppendEntriesCall { commit_index, .. } = &message {
-            self.announced_commit = commit_index.get().min(self.durable_commit());
+            self.last_broadcast_commit = commit_index.get().min(self.durable_commit());
         }
         let mut bytes = 0;
         while bytes < MAX_BURST {

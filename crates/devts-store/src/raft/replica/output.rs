@@ -6,9 +6,10 @@
 //!
 //! `docs/internals/store.md` has the argument for safety, under "What waits for the disk".
 
-use super::Replica;
+use super::{MAX_APPEND, Replica};
 use crate::raft::message::{Body, Packet};
 use crate::raft::timer::extra_time;
+use crate::storage::excerpt::payload_len;
 use crate::storage::journal::Records;
 use crate::storage::progress::Progress;
 use crate::storage::record::{DiskId, DurableState, Position};
@@ -37,6 +38,8 @@ pub(crate) struct Effects {
 pub(super) struct Pending {
     pub(super) records: Records,
     pub(super) appends: Packets,
+    /// How many of the first appends were left when packets were last taken.
+    pub(super) held: usize,
     /// The other packets. They wait for `records`, and for the write in progress.
     pub(super) promises: Packets,
     pub(super) snapshots: BTreeSet<DiskId>,
@@ -46,15 +49,37 @@ pub(super) struct Pending {
 }
 
 impl Pending {
-    pub(super) fn push(&mut self, to: DiskId, packet: Packet) {
+    pub(super) fn push(&mut self, to: DiskId, mut packet: Packet) {
         if matches!(packet.body, Body::AppendEntries { .. }) {
-            return self.appends.push((to, packet));
+            let earlier = self.appends.iter_mut().rfind(|(receiver, _)| *receiver == to);
+            if !earlier.is_some_and(|(_, earlier)| merge_appends(earlier, &mut packet)) {
+                self.appends.push((to, packet));
+            }
+            return;
         }
         // A response to an append says all that the one before it does, and both would leave together.
         let is_response = |packet: &Packet| matches!(packet.body, Body::AppendEntriesResponse { .. });
         self.promises.pop_if(|(receiver, last)| *receiver == to && is_response(last) && is_response(&packet));
         self.promises.push((to, packet));
     }
+}
+
+/// Moves an append into the one that it continues, if both fit into one message, and returns whether it has.
+/// A follower would otherwise fsync the first one alone.
+fn merge_appends(earlier: &mut Packet, later: &mut Packet) -> bool {
+    if earlier.term == later.term
+        && let Body::AppendEntries { after, entries, commit, round } = &mut earlier.body
+        && let Body::AppendEntries { after: end, entries: more, commit: later_commit, round: later_round } =
+            &mut later.body
+        && after.index + entries.len() as u64 == end.index
+        && entries.iter().chain(&*more).map(payload_len).sum::<usize>() <= MAX_APPEND
+    {
+        entries.append(more);
+        *commit = (*commit).max(*later_commit);
+        *round = *later_round;
+        return true;
+    }
+    false
 }
 
 impl Replica {
@@ -101,15 +126,41 @@ impl Replica {
         self.is_leader() && self.last().index > self.sent_until
     }
 
-    /// Takes the packets that may be sent now.
-    pub(crate) fn take_packets(&mut self) -> Packets {
+    /// Returns the number of the unsent entries, and their size in bytes.
+    pub(crate) fn unsent(&self) -> (usize, usize) {
+        (self.last().index.saturating_sub(self.sent_until) as usize, self.unsent_bytes)
+    }
+
+    pub(crate) fn is_writing(&self) -> bool {
+        self.durability.is_writing()
+    }
+
+    pub(crate) fn has_sent_unwritten_entries(&self) -> bool {
+        self.sent_until > self.durability.end()
+    }
+
+    /// Returns whether this leader has sent entries that it has not committed.
+    pub(crate) fn is_committing(&self) -> bool {
+        self.sent_until > self.durable_commit()
+    }
+
+    /// Returns whether an append for this follower was left when packets were last taken.
+    pub(crate) fn has_held_append(&self, follower: DiskId) -> bool {
+        let Pending { appends, held, .. } = &self.pending;
+        appends.iter().take(*held).any(|(to, _)| *to == follower)
+    }
+
+    /// Takes the packets that may be sent now. Appends stay pending unless `is_due` accepts their receiver.
+    pub(crate) fn take_packets(&mut self, is_due: impl Fn(DiskId) -> bool) -> Packets {
         self.drain();
         if !self.durability.is_state_durable() {
             return Packets::new();
         }
         self.sent_until = self.last().index;
+        self.unsent_bytes = 0;
         self.refresh_commit_index();
-        let mut packets = std::mem::take(&mut self.pending.appends);
+        let mut packets = Packets::from_iter(self.pending.appends.extract_if(.., |(to, _)| is_due(*to)));
+        self.pending.held = self.pending.appends.len();
         if self.has_due_promises() {
             packets.append(&mut self.pending.promises);
         }
@@ -163,14 +214,14 @@ impl Replica {
 
     /// Gives the current commit index to the appends that have waited, which saves a message of its own.
     ///
-    /// The index is capped at `after`, up to which a follower that accepts the append has the leader's log.
+    /// The index is capped at the end of the append, up to which its receiver then has the leader's log.
     /// An append of an earlier term is left unchanged, because its log may have been overwritten since.
     fn refresh_commit_index(&mut self) {
         let term = self.term();
         let current = self.durable_commit();
         for (_, packet) in self.pending.appends.iter_mut().filter(|(_, packet)| packet.term == term) {
-            if let Body::AppendEntries { after, commit, .. } = &mut packet.body {
-                *commit = current.min(after.index).max(*commit);
+            if let Body::AppendEntries { after, entries, commit, .. } = &mut packet.body {
+                *commit = current.min(after.index + entries.len() as u64).max(*commit);
             }
         }
     }

@@ -9,8 +9,11 @@ use std::collections::BTreeSet;
 impl Replica {
     /// Returns the index that a read must see (ReadIndex). The replica must be [ready](Replica::is_ready),
     /// and the index is valid once a quorum has confirmed that it still led after the read had started.
+    ///
+    /// It covers all that a follower may have committed [early](super::notices), so its entry can still be
+    /// lost in an election.
     pub(crate) fn read_index(&self) -> u64 {
-        self.durable_commit()
+        self.durable_commit().max(self.announced())
     }
 
     /// Starts a round with a heartbeat, and returns its number.
@@ -54,7 +57,7 @@ impl Replica {
         self.shares_term_with(follower) && self.is_quorum(|disk| disk == self.me || disk == follower.disk)
     }
 
-    fn shares_term_with(&self, peer: Attestation) -> bool {
+    pub(super) fn shares_term_with(&self, peer: Attestation) -> bool {
         peer.store_id == self.store_id() && peer.term == self.term()
     }
 

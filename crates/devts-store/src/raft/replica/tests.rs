@@ -7,23 +7,23 @@ use crate::storage::proposal::Proposal;
 use crate::storage::record::{Configuration, DurableState, Entry, Position};
 use bytes::Bytes;
 
-fn write(value: Option<Bytes>) -> Proposal {
+pub(super) fn write(value: Option<Bytes>) -> Proposal {
     Write { key: "a".into(), value, precondition: Precondition::Always }.into()
 }
 
 impl Replica {
     /// Returns all pending packets, as if a write took no time.
-    fn persist(&mut self) -> Packets {
+    pub(crate) fn persist(&mut self) -> Packets {
         self.begin_write();
-        [self.end_write(), self.take_packets()].concat()
+        [self.end_write(), self.take_packets(|_| true)].concat()
     }
 
-    fn apply_all(&mut self) {
+    pub(crate) fn apply_all(&mut self) {
         let commit = self.take_effects().commit;
         while self.apply_next(commit).is_some() {}
     }
 
-    fn receive_all(&mut self, packets: Packets) {
+    pub(crate) fn receive_all(&mut self, packets: Packets) {
         packets.into_iter().for_each(|(_, packet)| _ = self.receive(packet).unwrap());
     }
 }
@@ -203,7 +203,7 @@ fn pending_output_is_bounded_while_the_disk_hangs() {
     }
     for mut replica in [leader, candidate] {
         let records = replica.begin_write();
-        let packets = [replica.end_write(), replica.take_packets()].concat();
+        let packets = [replica.end_write(), replica.take_packets(|_| true)].concat();
         assert!(packets.len() < 5000, "{} packets wait for the disk", packets.len());
         assert!(records.encoded.len() < 1 << 20, "{} bytes wait for the disk", records.encoded.len());
     }
@@ -236,13 +236,13 @@ fn leader_sends_entries_during_its_write_and_follower_responds_after_its_own() {
     let (mut leader, mut follower) = settled_pair();
     leader.propose(write(None));
     leader.begin_write();
-    follower.receive_all(leader.take_packets());
+    follower.receive_all(leader.take_packets(|_| true));
     leader.propose(write(None));
-    follower.receive_all(leader.take_packets());
+    follower.receive_all(leader.take_packets(|_| true));
     assert_eq!(follower.last(), leader.last());
 
     follower.begin_write();
-    assert_eq!((follower.take_packets().len(), follower.end_write().len()), (0, 1));
+    assert_eq!((follower.take_packets(|_| true).len(), follower.end_write().len()), (0, 1));
 }
 
 #[test]
@@ -251,7 +251,7 @@ fn early_acknowledgement_counts_as_far_as_the_leader_has_written() {
     let first = leader.propose(write(None)).unwrap().index;
     leader.begin_write();
     leader.propose(write(None));
-    follower.receive_all(leader.take_packets());
+    follower.receive_all(leader.take_packets(|_| true));
     deliver(&mut follower, &mut leader);
     assert_eq!(leader.committed(), first - 1);
     leader.end_write();
@@ -265,7 +265,7 @@ fn joint_configuration_ends_only_after_the_leaders_write() {
     let (mut leader, mut follower) = settled_pair();
     assert!(leader.propose_config(&Configuration { new_voters: [2].into(), ..leader.voters() }));
     leader.begin_write();
-    follower.receive_all(leader.take_packets());
+    follower.receive_all(leader.take_packets(|_| true));
     deliver(&mut follower, &mut leader);
     assert!(leader.is_voter(1));
     leader.end_write();
@@ -280,7 +280,7 @@ fn echo_during_a_write_confirms_a_round_but_neither_commits_nor_repeats_entries(
     let ping = leader.ping().unwrap();
     leader.on_echo(follower.echo(ping).unwrap());
     assert_eq!((leader.confirmed_round(), leader.committed()), (ping.round, leader.last().index - 1));
-    assert!(leader.take_packets().is_empty());
+    assert!(leader.take_packets(|_| true).is_empty());
 }
 
 #[test]
@@ -309,14 +309,14 @@ fn only_voter_tells_a_learner_of_no_term_and_no_commit_before_its_write() {
     let mut learner = Replica::new_store(2, [1].into());
     leader.on_timeout();
     assert!(leader.propose_config(&Configuration { learners: [2].into(), ..leader.voters() }));
-    assert_eq!((leader.take_packets().len(), leader.take_effects().commit), (0, 0));
+    assert_eq!((leader.take_packets(|_| true).len(), leader.take_effects().commit), (0, 0));
     while learner.last() != leader.last() {
         deliver(&mut leader, &mut learner);
         deliver(&mut learner, &mut leader);
     }
     let entry = leader.propose(write(None)).unwrap();
     leader.begin_write();
-    learner.receive_all(leader.take_packets());
+    learner.receive_all(leader.take_packets(|_| true));
     assert_eq!((learner.last(), learner.committed()), (entry, entry.index - 1));
     assert_eq!(leader.take_effects().commit, entry.index - 1);
 }

@@ -63,13 +63,11 @@ impl Member {
     /// Applies entries up to `commit`, and notifies the observers.
     fn apply(&mut self, commit: u64, common: &mut Common, cx: &Cx) -> Result<(), Fault> {
         if self.replica.applied() < commit && !self.applying.is_paused() {
-            let before = self.replica.applied_at();
             if common.host.applies_in_turns() {
                 as_part_of_turn(cx, "Machine::apply", || self.apply_entries(commit, common, cx))?;
             } else {
                 self.apply_entries(commit, common, cx)?;
             }
-            self.announce_commit(before, cx);
         }
         common.machine.notify_observers_at(self.replica.applied(), cx);
         Ok(())
@@ -89,7 +87,9 @@ impl Member {
             establish(&mut self.known.vocabulary, &applied.effect, &common.machine);
             common.host.apply(&applied, replica, &mut common.machine, started, cx)?;
             bytes += applied.len.max(MIN_ENTRY_BYTES);
-            self.proposals.on_applied(&applied);
+            if self.proposals.on_applied(&applied) == Some(cx.id()) {
+                self.replication.batcher.on_reply(|| replica.unsent().0);
+            }
             common.watchers.applied(&applied);
             count += 1;
             // Reading the clock after each entry would cost as much as a cheap command.

@@ -7,6 +7,7 @@
 //! A report also carries the [`Fitness`] of its sender.
 
 use super::fitness::Fitness;
+use crate::batching::Notices;
 use crate::rules::rival::Rival;
 use crate::rules::space::Supply;
 use crate::rules::voting::{Voter, has_lost_end_of_log, is_rolled_back};
@@ -95,6 +96,9 @@ pub(crate) struct ProgressResponse {
     /// See [`Reinstate`](crate::server::life_cycle::second_store::Reinstate).
     #[serde(default)]
     reinstatements: u32,
+    /// The best recent time of a write to the receiver's journal. 0.1.6 omits it, and knows no notices.
+    #[serde(default)]
+    write_time: Option<Duration>,
 }
 
 /// The exchange of reports with one peer.
@@ -122,12 +126,13 @@ impl Server {
             exchange.heard = Some((report.fitness(), now));
         }
         member.review_supplies(&self.common, now);
-        let Member { peers, replica, known, .. } = member;
+        let Member { peers, replica, known, replication, .. } = member;
         Some(ProgressResponse {
             progress: peers.remember(report.disk, report.progress),
             last: replica.last(),
             rival: known.rival.clone(),
             reinstatements: known.reinstatements,
+            write_time: Some(replication.write_time()),
         })
     }
 
@@ -185,8 +190,10 @@ impl Member {
         let config = self.replica.voters();
         let present = self.present_peers();
         let is_voter = |disk: &DiskId| config.voters.contains(disk) || config.new_voters.contains(disk);
-        self.peers
-            .retain_peers(|disk| present.contains(disk) || is_voter(disk) || config.learners.contains(disk));
+        let is_relevant =
+            |disk: &DiskId| present.contains(disk) || is_voter(disk) || config.learners.contains(disk);
+        self.peers.retain_peers(is_relevant);
+        self.replication.retain_followers(is_relevant);
         for (disk, exchange) in &mut self.peers.exchanges {
             exchange.last.take_if(|_| !present.contains(disk)); // its log may grow while it is out of sight
         }
@@ -229,7 +236,8 @@ impl Member {
         if !is_due && !has_changed {
             return;
         }
-        exchange.next_report = cx.now() + INTERVAL;
+        let sent_at = cx.now();
+        exchange.next_report = sent_at + INTERVAL;
         let handle = cx.handle();
         let report = ProgressReport::new(self.known.me, progress, fitness);
         let response = async move { handle.request(node, report).timeout(INTERVAL).await };
@@ -237,7 +245,10 @@ impl Member {
             let Some(exchange) = member.peers.exchanges.get_mut(&peer) else { return Ok(()) };
             exchange.was_asked = true;
             if let Ok(Some(response)) = response {
-                let ProgressResponse { progress: remembered, last, rival, reinstatements } = response;
+                let ProgressResponse { progress: remembered, last, rival, reinstatements, write_time } =
+                    response;
+                let notices = write_time.map(|time| Notices::for_follower(time, cx.now() - sent_at));
+                member.replication.set_notices(peer, notices.unwrap_or(Notices::Nothing));
                 exchange.confirmed = Some(progress);
                 exchange.last = Some(last);
                 member.on_rival_of_peer(rival, reinstatements, cx);

@@ -82,7 +82,6 @@ impl Persistence {
         }
         let total = self.latency.end(cx);
         let of_disk = total.saturating_sub(woken_at.map_or(Duration::ZERO, |at| cx.now().saturating_sub(at)));
-        self.replication.on_completed(of_disk);
         Some(WriteTime { total, of_disk, bytes: self.latency.bytes() })
     }
 
@@ -129,6 +128,7 @@ impl Member {
         }
         if let Some(time) = self.persistence.finish_write(woken_at, cx) {
             common.latencies.fsync.record(time.total);
+            self.replication.batcher.on_delivered(time.of_disk, cx.now());
             // A node that catches up writes far more at once than its peers.
             if common.readiness.has_caught_up() && !self.replica.is_missing_commits() {
                 self.health.on_write(time.of_disk, time.bytes, cx.now());

@@ -16,8 +16,6 @@ mod retention;
 mod scratch;
 mod volume;
 
-use super::context::Cx;
-use super::overlap::Overlap;
 use crate::raft::replica::Replica;
 use crate::storage::journal::SharedJournal;
 use crate::storage::retained::RetainedLog;
@@ -47,8 +45,6 @@ pub(super) struct Persistence {
     /// The write that is in progress, or waiting for space.
     write: Polled<JournalWrite>,
     latency: DiskLatency,
-    /// When a leader sends new entries during a write.
-    replication: Overlap,
     has_joined_store: bool,
     checkpoints: Checkpoints,
     retention: Retention,
@@ -69,7 +65,6 @@ impl Persistence {
             state: JournalState::Idle,
             write: Polled::default(),
             latency: DiskLatency::default(),
-            replication: Overlap::default(),
             has_joined_store: retained.is_some(),
             checkpoints: Checkpoints::new(replica),
             retention: Retention::new(retained, replica),
@@ -130,14 +125,5 @@ impl Persistence {
     /// schedules the next response.
     pub(super) fn is_response_due(&mut self, now: Duration) -> bool {
         self.state == JournalState::Writing && self.latency.is_response_due(now)
-    }
-
-    /// Returns whether a leader's disk is so slow that new entries should not wait for the current write.
-    pub(super) fn should_overlap(&mut self, cx: &Cx) -> bool {
-        self.replication.should_start(cx)
-    }
-
-    pub(super) fn on_entries_sent(&mut self, now: Duration) {
-        self.replication.on_started(now);
     }
 }

@@ -1,5 +1,6 @@
 //! Forwards commands: the caller's node sends them in batches, and the leader appends them to the Raft log.
 
+use crate::batching::Due;
 use crate::error::StoreError;
 use crate::machine::callers::Callers;
 use crate::machine::callers::call::Call;
@@ -8,6 +9,7 @@ use crate::machine::envelope::{self, Envelope};
 use crate::raft::message::Refusal;
 use crate::raft::timer::extra_time;
 use crate::server::Server;
+use crate::server::batch_timer::on_batch_timer;
 use crate::server::common::Common;
 use crate::server::context::Cx;
 use crate::server::member::Member;
@@ -15,6 +17,7 @@ use crate::storage::proposal::{Command, Proposal};
 use bytes::{Bytes, BytesMut};
 use devts::__private::yield_once;
 use devts::errors::RequestError;
+use devts::handlers::Reply;
 use devts::{Event, NodeId};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -39,7 +42,7 @@ pub(crate) struct NextBatch {
     batch: CommandBatch,
 }
 
-/// The leader's immediate response to a batch. It does not wait for the commit, because the sender learns the
+/// The leader's response to a batch. It does not wait for the commit, because the sender learns the
 /// outcome by applying the log.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct BatchResponse {
@@ -63,28 +66,29 @@ impl Server {
     /// The sender computes the replies by applying the commands itself, which it cannot do if they reach it
     /// inside a snapshot. A long catch-up from the retained log could also outlast the call, and leave its
     /// outcome unknown. So a sender that is far behind is refused, and retries until it has caught up.
-    pub(crate) fn on_commands(&mut self, commands: CommandBatch, cx: &mut Cx) -> BatchResponse {
+    pub(crate) fn on_commands(&mut self, commands: CommandBatch, reply: Reply<BatchResponse>, cx: &mut Cx) {
         let sender = self.phase.known().members.disk(cx.from());
-        let response = match self.phase.member_mut() {
+        match self.phase.member_mut() {
             Some(member) if !sender.is_some_and(|disk| member.replica.is_far_behind(disk)) => {
-                member.append_forwarded(commands, &self.common, cx)
+                let response = member.append_forwarded(commands, &self.common, cx);
+                member.proposals.responses.push((reply, response));
             }
-            _ => BatchResponse::refused(Refusal::NotLeader),
-        };
+            _ => reply.send(BatchResponse::refused(Refusal::NotLeader)),
+        }
         self.advance(cx);
-        response
     }
 
     pub(crate) fn on_next_commands(
         &mut self,
         NextBatch { after, mut batch }: NextBatch,
+        reply: Reply<BatchResponse>,
         cx: &mut Cx,
-    ) -> BatchResponse {
+    ) {
         let last = self.phase.member().and_then(|member| member.proposals.last_forwarded.get(&cx.from()));
         if last != Some(&(batch.term, after)) {
             batch.values.clear(); // the response then returns all commands to the sender
         }
-        self.on_commands(batch, cx)
+        self.on_commands(batch, reply, cx);
     }
 }
 
@@ -98,7 +102,10 @@ impl Member {
         let count = values.len();
         let last_id = values.last().and_then(|payload| Some(Envelope::decode(payload)?.id));
         let response = self.append_commands(cx.from(), term, values, common);
-        response.last.inspect(|last| self.proposals.commit_notice.on_forwarded(*last));
+        // Even a sender whose commands were refused waits until it has applied the log up to `last`.
+        if let Some((follower, last)) = self.known.members.disk(cx.from()).zip(response.last) {
+            self.replication.on_call(follower, last + 1 - response.count.max(1) as u64..=last, cx.now());
+        }
         match last_id.filter(|_| response.count == count) {
             Some(id) => self.proposals.last_forwarded.insert(cx.from(), (term, id)),
             None => self.proposals.last_forwarded.remove(&cx.from()),
@@ -143,52 +150,72 @@ impl Member {
     }
 
     /// Sends the commands of local callers to the leader, as far as they are admitted and a batch is due.
-    pub(in crate::server) fn send_commands(&mut self, common: &mut Common, cx: &mut Cx) {
+    pub(in crate::server) fn send_commands(&mut self, common: &mut Common, now: Duration, cx: &mut Cx) {
         if common.machine.callers.is_idle() {
             return;
         }
         let term = self.replica.term();
         while let Some(leader) = self.leader(cx.id())
-            && let Some(calls) = self.next_calls(common, cx)
+            && let Some(calls) = self.next_calls(common, now, cx)
         {
-            let now = cx.now();
             let values = seal(&calls, common.clocks.time(cx.wall(), now, common.machine.time()));
             let batch = common.machine.callers.begin_batch(term, calls, now);
             if leader == cx.id() {
                 let response = self.append_commands(leader, term, values, common);
                 on_batch_response(&mut common.machine.callers, batch, Ok(response));
             } else {
-                common.forwarding.on_started(now);
                 forward(leader, CommandBatch { term, values }, batch, cx);
             }
         }
     }
 
     /// Returns the calls of the next batch, or `None` if no batch is due.
-    fn next_calls(&mut self, common: &mut Common, cx: &mut Cx) -> Option<Vec<Call>> {
-        let callers = &common.machine.callers;
-        let is_due = match callers.sendable(self.replica.term()) {
+    fn next_calls(&mut self, common: &mut Common, now: Duration, cx: &mut Cx) -> Option<Vec<Call>> {
+        let is_due = match common.machine.callers.sendable(self.replica.term()) {
             Sendable::Nothing => false,
             Sendable::EmptyBatch => return Some(Vec::new()),
-            _ if callers.is_gathering() => false,
-            Sendable::Commands => !self.replica.is_leader() || self.should_replicate(cx),
-            Sendable::NextCommands => common.forwarding.should_start(cx),
+            // The leader's own commands join any batch that leaves.
+            _ if self.replica.has_unsent_entries() => self.is_batch_due(common, now, cx),
+            sendable => {
+                common.are_commands_due(sendable, now, cx)
+                    && (!self.replica.is_leader() || self.is_batch_due(common, now, cx))
+            }
         };
         is_due.then(|| self.admit_calls(common, cx)).filter(|calls| !calls.is_empty())
     }
 
     /// Schedules another turn if the entries that this turn has applied allow a further batch. The callers
-    /// that have just received replies run first, so that their next commands join that batch.
-    pub(in crate::server) fn schedule_next_batch(&self, common: &mut Common, cx: &Cx) {
+    /// that have just received replies run first, so that their next calls join that batch.
+    pub(in crate::server) fn schedule_next_batch(&mut self, common: &mut Common, cx: &Cx) {
         let callers = &mut common.machine.callers;
         let is_unblocked =
             !callers.is_idle() && callers.on_progress(common.host.applied_at(Some(&self.replica)));
-        if callers.end_turn(|| cx.now()) || is_unblocked {
+        let has_callers = callers.end_turn(|| cx.now());
+        let has_writers = self.replication.batcher.end_turn(self.replica.has_unsent_entries(), || cx.now());
+        if is_unblocked || has_callers || has_writers {
             cx.then(yield_once(), |server, cx, ()| {
-                server.common.machine.callers.on_callers_ran();
+                server.common.machine.callers.batcher.on_callers_ran();
+                if let Some(member) = server.phase.member_mut() {
+                    member.replication.batcher.on_callers_ran();
+                }
                 server.advance(cx);
             });
         }
+    }
+}
+
+impl Common {
+    /// If the commands of this node are not due, this arranges for a turn when they are.
+    fn are_commands_due(&mut self, sendable: Sendable, now: Duration, cx: &Cx) -> bool {
+        let due = self.machine.callers.next_batch(sendable, now);
+        if let Due::AtOrWith(_, calls) = due {
+            let node = cx.handle();
+            // The turn serves all callers, so it does not belong to the trace of the last one.
+            self.machine
+                .callers
+                .wake_at(calls, move || devts::traces::untraced(|| node.post(on_batch_timer)));
+        }
+        self.batch_timer.is_due(due, cx)
     }
 }
 
@@ -205,7 +232,8 @@ fn forward(leader: NodeId, commands: CommandBatch, batch: Batch, cx: &Cx) {
     };
     // The callers outlast the member, and need the response to each batch.
     cx.then(response, move |server, cx, response| {
-        server.common.forwarding.on_completed(cx.now() - sent_at);
+        let now = cx.now();
+        server.common.machine.callers.batcher.on_delivered(now - sent_at, now);
         on_batch_response(&mut server.common.machine.callers, batch, response);
         server.advance(cx);
     });

@@ -11,7 +11,6 @@
 
 mod admission;
 pub(crate) mod commands;
-mod commit_notice;
 mod confirmation;
 mod timers;
 pub(super) mod upgrades;
@@ -20,8 +19,9 @@ mod writes;
 use crate::raft::replica::Applied;
 use crate::storage::record::Position;
 use crate::waiters::writers::Writers;
-use commit_notice::CommitNotice;
+use commands::BatchResponse;
 use devts::NodeId;
+use devts::handlers::Reply;
 use devts_proto::sorted::SortedMap;
 use timers::Ticker;
 
@@ -30,7 +30,9 @@ pub(super) struct Proposals {
     writers: Writers,
     /// The term and the id of the last command of each peer, if its whole batch was appended.
     last_forwarded: SortedMap<NodeId, (u64, u64)>,
-    commit_notice: CommitNotice,
+    /// The responses to forwarded batches. They wait until the entries are sent, so that both share a packet.
+    /// Each sender limits its batches in flight.
+    responses: Vec<(Reply<BatchResponse>, BatchResponse)>,
     ticker: Ticker,
 }
 
@@ -44,9 +46,13 @@ impl Proposals {
         self.writers.tick();
     }
 
-    /// Responds to the write that this entry has applied or replaced.
-    pub(super) fn on_applied(&mut self, applied: &Applied) {
-        self.writers.respond(applied);
+    /// See [`Writers::respond`].
+    pub(super) fn on_applied(&mut self, applied: &Applied) -> Option<NodeId> {
+        self.writers.respond(applied)
+    }
+
+    pub(super) fn respond_to_batches(&mut self) {
+        self.responses.drain(..).for_each(|(reply, response)| reply.send(response));
     }
 
     /// Drops the writes up to the end of a snapshot, whose outcome this node cannot know.

@@ -74,6 +74,9 @@ impl Server {
         let writer = Writer::new(&write, cx.from(), reply);
         let at = member.replica.propose(write.into()).expect("only a leader admits proposals");
         member.proposals.writers.add(at, writer);
+        if let Some(follower) = member.known.members.disk(cx.from()) {
+            member.replication.on_call(follower, at.index..=at.index, cx.now());
+        }
         self.advance(cx);
         Some(at)
     }

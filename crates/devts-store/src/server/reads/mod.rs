@@ -18,6 +18,7 @@ use super::context::Cx;
 use crate::error::StoreError;
 use crate::raft::lateness::TICK;
 use crate::raft::message::{AttestedRead, ClientRequest, ClientResponse};
+use crate::raft::replica::Replica;
 use crate::server::health::duties::Duty;
 use crate::server::machine::slices::Slices;
 use crate::support::inbox::{Arrivals, Queued};
@@ -46,6 +47,8 @@ pub(super) struct Reads {
     /// only lags recovers from that.
     suspended: Vec<Read>,
     queues: Queues,
+    /// The earliest term in which a queued read may have got an index that is not committed yet.
+    oldest_term: Option<u64>,
     slices: Slices,
     served: u64,
 }
@@ -85,11 +88,24 @@ impl Reads {
     fn on_response(&mut self, request: IndexRequest, response: Result<u64, StoreError>, now: Duration) {
         match response {
             Ok(index) => {
+                self.oldest_term = Some(self.oldest_term.map_or(request.term, |term| term.min(request.term)));
                 for read in self.unconfirmed.confirm(request, now) {
                     self.queues.enqueue(index, read);
                 }
             }
             Err(error) => self.unconfirmed.on_failure(request, error),
+        }
+    }
+
+    /// Requests a new index for the reads whose entry an election may have lost. In a store without further
+    /// writes, the log would never reach it again.
+    fn repeat_after_election(&mut self, replica: &Replica) {
+        if self.oldest_term.take_if(|term| *term < replica.term()).is_none() {
+            return;
+        }
+        let Queues { urgent, ordinary } = &mut self.queues;
+        for queue in ordinary.iter_mut().map(|lane| &mut lane.calls).chain([urgent]) {
+            queue.take_linearizable_after(replica.committed()).for_each(|read| self.unconfirmed.push(read));
         }
     }
 
@@ -189,8 +205,12 @@ impl Server {
         let leader = self.leader(cx.id()).map(|node| Leader { node, term: self.term() });
         let unconfirmed = &mut self.common.reads.unconfirmed;
         unconfirmed.set_leader(leader);
-        let Some(leader) = leader.filter(|_| unconfirmed.should_request(cx)) else { return };
-        let request = unconfirmed.begin_request(cx.now());
+        let now = cx.now();
+        let Some((leader, due)) = leader.zip(unconfirmed.next_request(now)) else { return };
+        if !self.common.batch_timer.is_due(due, cx) {
+            return;
+        }
+        let request = unconfirmed.begin_request(leader.term, now);
         if leader.node == cx.id() {
             self.begin_round(Requester::ThisNode(request), cx);
         } else {
@@ -252,6 +272,7 @@ impl Server {
         let now = cx.now();
         self.common.reads.unconfirmed.tick(now);
         self.common.reads.rounds.tick();
+        self.phase.replica().inspect(|replica| self.common.reads.repeat_after_election(replica));
         for read in std::mem::take(&mut self.common.reads.suspended) {
             read.unless_expired(&StoreError::NoMajority, now)
                 .into_iter()
@@ -282,5 +303,39 @@ fn read_index(response: Result<ClientResponse, RequestError>) -> Result<u64, Sto
         Ok(ClientResponse::Refused(refusal)) => Err(StoreError::of(refusal)),
         Err(RequestError::Busy { .. } | RequestError::Full { .. }) => Err(StoreError::Busy),
         Ok(ClientResponse::Write(_)) | Err(_) => Err(StoreError::NoMajority),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, Freshness, Priority, Read, Reads, Replica, Server};
+    use crate::support::lanes::Issuer;
+    use devts::__private::Scope;
+    use futures_channel::oneshot;
+
+    #[test]
+    fn read_of_an_uncommitted_index_gets_a_new_one_after_an_election() {
+        let (caller, _result) = oneshot::channel();
+        let mut reads = Reads::default();
+        reads.unconfirmed.push(Read {
+            work: Box::new((|_: &mut Server| (), caller)),
+            freshness: Freshness::Linearizable,
+            priority: Priority::Ordinary,
+            issuer: Issuer::ThisNode,
+            started: Duration::ZERO,
+            timeout: Duration::MAX,
+            scope: Scope::current(),
+            highest_seen: None,
+        });
+        let request = reads.unconfirmed.begin_request(1, Duration::ZERO);
+        reads.on_response(request, Ok(9), Duration::ZERO);
+
+        let mut replica = Replica::new_store(2, [1, 2, 3].into());
+        for (term, is_repeated) in [(1, false), (2, true)] {
+            replica.adopt_term(term, 1);
+            reads.repeat_after_election(&replica);
+            assert_eq!(reads.queues.has_due(9), !is_repeated);
+            assert_eq!(reads.unconfirmed.next_request(Duration::ZERO).is_some(), is_repeated);
+        }
     }
 }

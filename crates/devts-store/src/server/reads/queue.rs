@@ -1,6 +1,6 @@
 //! The reads that know which index they need, until they run.
 
-use super::read::Read;
+use super::read::{Freshness, Read};
 use crate::error::StoreError;
 use std::collections::VecDeque;
 
@@ -33,6 +33,15 @@ impl Queue {
 
     pub(super) fn pop_due(&mut self, applied: u64) -> Option<Read> {
         self.has_due(applied).then(|| self.0.pop_front())?.map(|(_, read)| read)
+    }
+
+    /// Removes the linearizable reads that need an index beyond this one.
+    pub(super) fn take_linearizable_after(&mut self, index: u64) -> impl Iterator<Item = Read> + use<> {
+        let is_taken =
+            |(needed, read): &(u64, Read)| *needed > index && read.freshness == Freshness::Linearizable;
+        let (taken, kept): (VecDeque<_>, _) = self.0.drain(..).partition(is_taken);
+        self.0 = kept;
+        taken.into_iter().map(|(_, read)| read)
     }
 
     /// Fails the reads for which `error_of` returns an error, and drops those that were cancelled.

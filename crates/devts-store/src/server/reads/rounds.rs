@@ -26,6 +26,13 @@ struct Waiter {
     requester: Requester,
 }
 
+impl Waiter {
+    /// An index that was only announced may never be reached, and not every requester would ask again.
+    fn is_complete(&self, confirmed_round: u64, committed: u64) -> bool {
+        self.round <= confirmed_round && self.index <= committed
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Rounds {
     /// In the order of their rounds. Each node limits its own requests.
@@ -51,8 +58,8 @@ impl Reads {
         self.rounds.confirmed_at
     }
 
-    /// Responds to the requests whose round is confirmed, and refuses those from a term in which this node no
-    /// longer leads.
+    /// Responds to the requests whose round is confirmed and whose index is committed, and refuses those from
+    /// a term in which this node no longer leads.
     pub(in crate::server) fn complete_rounds(&mut self, replica: &Replica, cx: &Cx) {
         let confirmed = replica.confirmed_round();
         if std::mem::replace(&mut self.rounds.confirmed, confirmed) != confirmed {
@@ -60,7 +67,7 @@ impl Reads {
         }
         while let Some(waiter) = self.rounds.waiters.front() {
             let still_leads = replica.is_leader() && waiter.term == replica.term();
-            if still_leads && waiter.round > confirmed {
+            if still_leads && !waiter.is_complete(confirmed, replica.durable_commit()) {
                 break;
             }
             let Some(Waiter { index, requester, .. }) = self.rounds.waiters.pop_front() else { break };
@@ -99,25 +106,32 @@ impl Server {
         let Some(member) = self.phase.member_mut().filter(|member| member.serves_as_leader()) else {
             return reply.send(ClientResponse::Refused(Refusal::NotLeader));
         };
-        member.replica.broadcast_commit(); // the peer has to apply the index
-        // A silent leader could not send that commit index.
+        let now = cx.now();
+        let index = member.replica.read_index();
+        let peer = member.known.members.disk(cx.from());
+        peer.inspect(|peer| member.replication.on_call(*peer, index..=index, now));
+        // Only a peer that knows notices repeats its request if the entry at the index is lost.
+        let can_take_index = index <= member.replica.durable_commit()
+            || peer.is_some_and(|peer| member.replication.takes_notices(peer));
+        // A silent leader could not send the commit index.
         if follower.is_some_and(|follower| member.replica.is_confirmed_by(follower))
-            && member.may(Duty::Replicate, cx.now())
+            && can_take_index
+            && member.may(Duty::Replicate, now)
         {
-            member.send_due_packets(cx);
-            reply.send(ClientResponse::Read(member.replica.read_index()));
+            member.send_output(false, &mut self.common, now, cx);
+            reply.send(ClientResponse::Read(index));
         } else {
             self.begin_round(Requester::Peer(reply), cx);
         }
     }
 
     pub(super) fn begin_round(&mut self, requester: Requester, cx: &mut Cx) {
-        let reads = &mut self.common.reads;
         let Some(member) = self.phase.member_mut().filter(|member| member.serves_as_leader()) else {
-            return reads.respond(requester, None, cx);
+            return self.common.reads.respond(requester, None, cx);
         };
         let round = member.ping_voters(cx).unwrap_or_else(|| member.replica.begin_round());
-        member.send_due_packets(cx);
+        member.send_output(false, &mut self.common, cx.now(), cx);
+        let reads = &mut self.common.reads;
         let replica = &member.replica;
         let waiter = Waiter { term: replica.term(), round, index: replica.read_index(), requester };
         reads.rounds.waiters.push_back(waiter);
@@ -154,5 +168,20 @@ impl Member {
             _ = cx.send(node, ping);
         }
         Some(ping.round)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, Reads, Requester, Waiter};
+
+    #[test]
+    fn confirmed_round_waits_for_the_commit_of_its_index() {
+        let requester = Requester::ThisNode(Reads::default().unconfirmed.begin_request(1, Duration::ZERO));
+        let waiter = Waiter { term: 1, round: 5, index: 9, requester };
+        assert_eq!(
+            [(5, 9), (5, 8), (4, 9)].map(|(round, index)| waiter.is_complete(round, index)),
+            [true, false, false]
+        );
     }
 }

@@ -4,10 +4,8 @@
 //! response, because a write may have been acknowledged between the two.
 
 use super::read::Read;
+use crate::batching::{Backlog, Batcher, Due, MAX_IN_FLIGHT};
 use crate::error::StoreError;
-use crate::machine::callers::sent::MAX_IN_FLIGHT;
-use crate::server::context::Cx;
-use crate::server::overlap::Overlap;
 use devts::NodeId;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,6 +22,8 @@ pub(super) struct Leader {
 pub(super) struct IndexRequest {
     /// The number of the last read that it serves.
     last_read: u64,
+    /// The term of the leader that was asked.
+    pub(super) term: u64,
     sent_at: Duration,
     /// The timeout of that read.
     pub(super) timeout: Duration,
@@ -46,7 +46,7 @@ struct Requests {
     in_flight: Arc<()>,
     /// The number of the last read that has a request.
     last_read: u64,
-    overlap: Overlap,
+    batcher: Batcher,
     /// Why the last request has failed.
     error: Option<StoreError>,
     /// Set from a failure until the next tick.
@@ -69,25 +69,23 @@ impl Unconfirmed {
         }
     }
 
-    /// Returns whether a request is due. If not, that takes a read, a response, a tick or a scheduled turn.
-    pub(super) fn should_request(&mut self, cx: &Cx) -> bool {
+    /// Returns when the next request is due, or `None` if that takes a read, a response or a tick.
+    pub(super) fn next_request(&mut self, now: Duration) -> Option<Due> {
         let requests = &mut self.requests;
-        if requests.is_paused || self.reads.back().is_none_or(|(number, _)| *number <= requests.last_read) {
-            return false;
-        }
-        match Arc::strong_count(&requests.in_flight) - 1 {
-            0 => true,
-            MAX_IN_FLIGHT.. => false,
-            _ => requests.overlap.should_start(cx),
-        }
+        let has_reads = self.reads.back().is_some_and(|(number, _)| *number > requests.last_read);
+        let in_flight = Arc::strong_count(&requests.in_flight) - 1;
+        let backlog = Backlog { is_delivering: in_flight > 0, ..Backlog::default() };
+        (has_reads && !requests.is_paused && in_flight < MAX_IN_FLIGHT)
+            .then(|| requests.batcher.due(backlog, now))
     }
 
-    pub(super) fn begin_request(&mut self, now: Duration) -> IndexRequest {
+    pub(super) fn begin_request(&mut self, term: u64, now: Duration) -> IndexRequest {
         self.requests.last_read = self.last_number;
-        self.requests.overlap.on_started(now);
+        self.requests.batcher.on_started(now);
         let timeout = self.reads.back().map_or(Duration::ZERO, |(_, read)| read.timeout);
         IndexRequest {
             last_read: self.last_number,
+            term,
             sent_at: now,
             timeout,
             in_flight: self.requests.in_flight.clone(),
@@ -96,7 +94,7 @@ impl Unconfirmed {
 
     /// Removes the reads that the response to this request is valid for.
     pub(super) fn confirm(&mut self, request: IndexRequest, now: Duration) -> impl Iterator<Item = Read> {
-        self.requests.overlap.on_completed(now - request.sent_at);
+        self.requests.batcher.on_delivered(now - request.sent_at, now);
         self.requests.error = None;
         let count = self.reads.partition_point(|(number, _)| *number <= request.last_read);
         self.reads.drain(..count).map(|(_, read)| read)

@@ -96,12 +96,48 @@ fn follower_reads_in_one_round_trip_only_if_it_and_the_leader_are_a_quorum() {
 }
 
 #[test]
-fn write_at_a_follower_does_not_wait_for_the_previous_batch() {
-    with_hosts(4, async |world, hosts| {
+fn follower_writes_in_one_round_trip_only_if_it_and_the_leader_are_a_quorum() {
+    for (voters, expected) in [(3, 1.0..1.2), (5, 2.0..2.2)] {
+        with_hosts(4, async |world, hosts| {
+            let stores = start(world, &hosts[..voters]).await?;
+            slow_down_links(world, hosts);
+            let commands = writes(world, &stores[1]).await;
+            let puts = median(world, async |_| outcome(stores[1].put("key", "value").await)).await;
+            assert!(
+                expected.contains(&commands) && expected.contains(&puts),
+                "{commands} and {puts} round trips"
+            );
+            Ok(())
+        });
+    }
+}
+
+/// The leader has announced those writes, and so has to include them before it has committed them.
+#[test]
+fn read_beside_the_writes_of_a_follower_takes_one_round_trip() {
+    with_hosts(7, async |world, hosts| {
         let stores = start(world, &hosts[..3]).await?;
         slow_down_links(world, hosts);
-        let round_trips = writes(world, &stores[1]).await;
-        assert!(round_trips < 2.2, "{round_trips} round trips");
+        let both = join(reads(world, &stores[0]), reads(world, &stores[1]));
+        let ((at_leader, at_follower), _) = join(both, writes(world, &stores[2])).await;
+        assert!(at_leader < 1.1 && at_follower < 1.1, "{at_leader} and {at_follower} round trips");
+        Ok(())
+    });
+}
+
+#[test]
+fn leader_reads_the_write_that_a_follower_has_committed_first() {
+    with_hosts(8, async |world, hosts| {
+        let stores = start(world, &hosts[..3]).await?;
+        // The third voter confirms reads at once, and its disk keeps it from completing a quorum.
+        world.apply(&Fault::slow(hosts[0].id(), hosts[1].id(), SLOW / 2)).unwrap();
+        set_sync_time(&hosts[2], 3 * SLOW.as_millis() as u64);
+        for reader in [0, 2] {
+            let started = world.now();
+            let version = stores[1].put("key", "value").await?;
+            assert!(world.now() - started < SLOW * 3 / 2);
+            assert_eq!(stores[reader].get("key").await?.unwrap().version, version);
+        }
         Ok(())
     });
 }
