@@ -102,7 +102,7 @@ class Cluster:
 
 
 class Example(Cluster):
-    def __init__(self, directory: pathlib.Path) -> None:
+    def __init__(self, directory: pathlib.Path, program: pathlib.Path = PROGRAMS / "devts-zookeeper") -> None:
         seeds = [free_address() for _ in range(3)]
         shared = {"DEVTS_SEEDS": ",".join(seeds), "DEVTS_EXPECT": "3"}
         self.instances = []
@@ -110,7 +110,7 @@ class Example(Cluster):
             address = free_address()
             data = directory / f"example-{index}"
             variables = shared | {"DEVTS_BIND": seed, "DEVTS_DATA": str(data)}
-            self.instances.append(Instance(address, data, [str(PROGRAMS / "devts-zookeeper"), address], variables))
+            self.instances.append(Instance(address, data, [str(program), address], variables))
 
 
 class ZooKeeper(Cluster):

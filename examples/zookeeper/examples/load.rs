@@ -10,6 +10,7 @@ use devts_zookeeper::wire::jute::{Reader, Writer};
 use devts_zookeeper::wire::opcode;
 use futures_util::future::{join_all, try_join_all};
 use futures_util::{FutureExt, SinkExt, StreamExt};
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
@@ -17,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
 const USAGE: &str =
-    "usage: load HOSTS fill ZNODES, load HOSTS set|get SECONDS CLIENTS IN_FLIGHT, or load HOSTS gap SECONDS";
+    "usage: load HOSTS fill ZNODES, load HOSTS set|get REQUESTS CLIENTS IN_FLIGHT, or load HOSTS gap SECONDS";
 const VALUE: [u8; 100] = [b'x'; 100];
 const FILL_CLIENTS: usize = 50;
 const FILL_BATCH: usize = 20;
@@ -202,12 +203,15 @@ async fn main() -> Result<()> {
     match *arguments {
         ["fill", znodes] => fill(&hosts, znodes.parse()?).await,
         ["gap", seconds] => gap(&hosts, Duration::try_from_secs_f64(seconds.parse()?)?).await,
-        [mode @ ("set" | "get"), seconds, clients, in_flight] => {
+        [mode @ ("set" | "get"), total, clients, in_flight] => {
             let request = if mode == "set" { set } else { get };
-            let time = Duration::try_from_secs_f64(seconds.parse()?)?;
+            // A shared count ends all clients at the same time, however fast their servers are.
+            let left = &Cell::new(total.parse::<u64>()?);
             let requests = |path: String| {
-                let end = Instant::now() + time;
-                std::iter::from_fn(move || (Instant::now() < end).then(|| request(&path)))
+                std::iter::from_fn(move || {
+                    left.set(left.get().checked_sub(1)?);
+                    Some(request(&path))
+                })
             };
             measure(&hosts, clients.parse()?, in_flight.parse()?, requests).await
         }
