@@ -29,9 +29,10 @@ async fn start_workers(
     Ok(())
 }
 
+/// The leader learns of its own jobs first, so its worker gets them unless it is busy.
 async fn push_slowly(hosts: &Hosts, jobs: impl Iterator<Item = u64>) -> Result {
     for job in jobs {
-        hosts.jobs(1).push(job).await?;
+        hosts.jobs(LEADER).push(job).await?;
         hosts.sleep(SECOND).await;
     }
     Ok(())
