@@ -629,7 +629,7 @@ TESTED = [
      "-p devts-store --lib follower_that_knows_no_notices_learns_of_a_commit_from_a_heartbeat"),
     ("untested-copy-is-stored", f"{STORE}/machine/compaction.rs",
      "self.copies == Copies::Untested;", "self.copies == Copies::Distrusted;",
-     "a copy that lacks a field replaces the stored state",
+     "a copy without one of the fields replaces the stored state",
      "-p devts-store --test it incomplete_copy_is_reported_and_never_stored"),
     ("next-batch-unchecked", f"{STORE}/server/proposals/commands.rs",
      "if last != Some(&(batch.term, after)) {", "if last == Some(&(0, after)) {",

@@ -4,7 +4,7 @@
 //! batch at once if it has callers, or was needed for the last commit. In a busy store, any other one hears
 //! from the leader only once per [`LAG`], which saves it most of its fsyncs and messages.
 
-use super::batcher::{Backlog, Batcher, Due, QUICK};
+use super::batcher::{Backlog, Batcher, Due, ENOUGH_BYTES, QUICK};
 use crate::raft::message::{Body, Notice};
 use crate::raft::replica::{Packets, Replica};
 use crate::storage::record::DiskId;
@@ -20,7 +20,7 @@ const GRACE: Duration = Duration::from_millis(1);
 /// A follower counts as having callers for this long after a call.
 const ACTIVE: Duration = Duration::from_millis(100);
 
-/// What a follower is told in notices.
+/// Which notices a follower gets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Notices {
     /// It has not reported that it knows them, and so learns of commits from heartbeats.
@@ -189,8 +189,9 @@ impl Replication {
             self.batcher.on_started(now);
             self.timed.get_or_insert((replica.last().index, now));
         }
-        // Until the first commit of a term, it is unknown who is needed.
-        let may_hold = self.is_quick() && replica.is_ready();
+        // Until the first commit of a term, it is unknown who is needed. Several large batches at once could
+        // overflow the link.
+        let may_hold = self.is_quick() && replica.is_ready() && replica.unsent().1 < ENOUGH_BYTES;
         let waits = |follower: &Follower| follower.can_wait(now) && now < follower.next_append + grace;
         let packets = replica.take_packets(|to| !may_hold || !self.followers.get(&to).is_some_and(waits));
         for (to, packet) in packets.iter().filter(|(_, packet)| packet.term == self.term) {

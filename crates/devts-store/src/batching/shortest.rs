@@ -6,7 +6,7 @@ use std::time::Duration;
 const WINDOW: Duration = Duration::from_millis(250);
 
 /// Waiting for a CPU prolongs some operations, whereas distance or a slow disk prolongs all of them. Judging
-/// by the latest time would take a busy machine for a slow one, and add the cost of small batches to its load.
+/// by the latest time would take a busy machine for a slow one, and load it with small batches.
 #[derive(Debug, Default)]
 pub(super) struct Shortest {
     shortest: Duration,

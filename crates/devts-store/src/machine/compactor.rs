@@ -59,7 +59,7 @@ impl Compactor {
     pub(super) fn compact(&self, encoded: &EncodedMachine, task: Task) -> Result<Compacted, String> {
         let Task { index, source, takes_sample } = task;
         let has_compared_copy = matches!(source, Source::CopyAndReplay(_));
-        // `other` is the digest of the side that is not stored, if both a replay and the served state are at hand.
+        // If a replay is compared with the served state, `other` is the digest of the one that is not stored.
         let ((state, profile), other) = match source {
             Source::Replay => (self.replay_and_verify(encoded, index)?, None),
             Source::Served(state) => (self.verify_served(encoded, state)?, None),

@@ -207,10 +207,10 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// the store refuses commands and linearizable reads until it is restored.
     ///
     /// Encoding the served state blocks the node, so a state above 2 MiB is only encoded for some of these
-    /// comparisons, and one above 32 MiB for none. The others use a [cheap copy](Machine::cheap_copy), or else
-    /// the result of replaying the commands, which can reveal a divergence but never stops a node. Replays
-    /// cannot reveal a field that is not serialized, so test the machine with [`Check`](crate::Check) while
-    /// its state is small. That names a command which depends on such a field.
+    /// comparisons, and one above 32 MiB for none. The others use a [cheap copy](Machine::cheap_copy), or
+    /// else the result of replaying the commands, which can reveal a divergence but never stops a node.
+    /// Replays cannot reveal a field that is not serialized, so test the machine with [`Check`](crate::Check)
+    /// while its state is small. That names a command which depends on such a field.
     ///
     /// It must not panic. If it does, each node stops with an error at this command. It resumes there once it
     /// runs a corrected binary, or after the command once an operator has set `DEVTS_SKIP` as the error says.
@@ -231,8 +231,8 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     ///
     /// A node compacts a large state by decoding the stored one, and applying its commands a second time.
     /// With this method it encodes the copy instead. Keep large collections in persistent ones, such as those
-    /// of the crate `imbl`, and return `Some(self.clone())`. The copy must have every field, and must share no
-    /// `Mutex` or atomic with the state.
+    /// of the crate `imbl`, and return `Some(self.clone())`. The copy must have every field, and must share
+    /// no `Mutex` or atomic with the state.
     ///
     /// The first copy and at least every eighth one are checked against a replay. If one differs, the node
     /// stores the result of the replay, logs a warning, and makes no further copies of that state. The other

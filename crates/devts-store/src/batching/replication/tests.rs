@@ -1,6 +1,6 @@
 //! Tests of what a leader sends to whom, with three replicas whose writes take no time.
 
-use super::{ACTIVE, Due, GRACE, LAG, Notices, Outgoing, Replication};
+use super::{ACTIVE, Due, ENOUGH_BYTES, GRACE, LAG, Notices, Outgoing, Replication};
 use crate::raft::message::Body;
 use crate::raft::replica::{Packets, Replica};
 use crate::storage::map::{Precondition, Write};
@@ -136,6 +136,31 @@ fn waiting_follower_takes_over_when_the_needed_one_falls_silent() {
     assert_eq!(store.replicas[0].committed(), index + 1);
     store.write(1);
     assert_eq!(appends(&store.advance()), [(3, 1)]);
+}
+
+#[test]
+fn large_batch_is_held_for_no_follower() {
+    let mut store = Store::new(Notices::Early);
+    store.write(1);
+    let packets = store.advance().packets;
+    store.deliver(packets, &[2]);
+    let value = Some(vec![0; ENOUGH_BYTES].into());
+    store.replicas[0].propose(Write { key: "a".into(), value, precondition: Precondition::Always }.into());
+    assert_eq!(appends(&store.advance()), [(2, 1), (3, 1)]);
+}
+
+#[test]
+fn follower_keeps_up_although_its_append_is_held_unless_it_is_silent() {
+    let mut store = Store::new(Notices::Early);
+    store.write(1);
+    let first = store.advance().packets;
+    store.deliver(first.clone(), &[2]);
+    store.write(1);
+    let second = store.advance().packets;
+    store.deliver(second, &[2]);
+    assert!(!store.replicas[0].keeps_up(3));
+    store.deliver(first, &[3]);
+    assert!(store.replicas[0].keeps_up(3) && store.replicas[0].has_held_append(3));
 }
 
 #[test]

@@ -150,6 +150,15 @@ impl Replica {
         appends.iter().take(*held).any(|(to, _)| *to == follower)
     }
 
+    /// Returns whether a follower has all committed entries, apart from those that wait to be sent to it.
+    pub(crate) fn keeps_up(&self, follower: DiskId) -> bool {
+        let sent_until = match self.pending.appends.iter().find(|(to, _)| *to == follower) {
+            Some((_, Packet { body: Body::AppendEntries { after, .. }, .. })) => after.index,
+            _ => self.sent_until,
+        };
+        self.matched(follower) >= self.committed().min(sent_until)
+    }
+
     /// Takes the packets that may be sent now. Appends stay pending unless `is_due` accepts their receiver.
     pub(crate) fn take_packets(&mut self, is_due: impl Fn(DiskId) -> bool) -> Packets {
         self.drain();

@@ -80,8 +80,7 @@ impl Member {
             return;
         }
         let mut voters = self.peer_processes(cx);
-        let keeps_up = |disk| replica.matched(disk) >= replica.committed() || replica.has_held_append(disk);
-        voters.retain(|(disk, _)| replica.is_voter(*disk) && keeps_up(*disk));
+        voters.retain(|(disk, _)| replica.is_voter(*disk) && replica.keeps_up(*disk));
         let Some((_, successor)) = self.leadership.abdication.choose(&voters, cx.now()) else { return };
         let request = CampaignRequest { term: self.replica.term() };
         let node = cx.handle();
