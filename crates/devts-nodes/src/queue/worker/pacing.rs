@@ -8,8 +8,11 @@ use std::time::Duration;
 
 /// How long after their start the jobs of one claim wait for each other.
 const BATCH_WINDOW: Duration = Duration::from_millis(1);
-/// A push needs one round trip to reach the workers, and the winner's claim another. The third is a margin.
-const YIELDED_ROUND_TRIPS: u32 = 3;
+/// A push needs up to two round trips to reach the winner, and its claim two more to reach the other workers.
+/// The fifth is a margin.
+const YIELDED_ROUND_TRIPS: u32 = 5;
+/// A follower learns of the second of two commits in quick succession up to this much later.
+const FOLLOWER_LAG: Duration = Duration::from_millis(4);
 const MAX_YIELD: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
@@ -45,7 +48,7 @@ impl Pacing {
 
     /// Records an attempt to claim a job that got none, typically because another worker was faster.
     pub(super) fn lost_race(&mut self, round_trip: Duration) {
-        self.claim_delay = (round_trip * YIELDED_ROUND_TRIPS).min(MAX_YIELD);
+        self.claim_delay = (round_trip * YIELDED_ROUND_TRIPS + FOLLOWER_LAG).min(MAX_YIELD);
     }
 
     /// Returns how long a job must be overdue for this worker to send a command that claims it.

@@ -1,8 +1,8 @@
 //! Lets a worker whose jobs keep failing leave them to other workers.
 //!
-//! A worker on a broken host is always free, so it would win most claims, and on the leader all of them. This
-//! module keeps its [`Streak`] of failures up to date, and that decides what it may claim. Like
-//! [pacing](super::pacing), it affects only who claims a job and when.
+//! A worker on a broken host is always free, so it would win most claims. This module keeps its [`Streak`] of
+//! failures up to date, and that decides what it may claim. Like [pacing](super::pacing), it affects only who
+//! claims a job and when.
 
 use super::context::Context;
 use super::diagnosis::Diagnosis;
