@@ -98,7 +98,7 @@ fn retry_of_a_single_job_goes_to_another_worker() {
     with_instances(3, async |hosts| {
         let workers = Workers::start(hosts, &[0, 1, 2], |queue| queue.max_attempts(2)).await?;
         workers.broken.set(vec![LEADER]);
-        hosts.jobs(1).push(0).await?;
+        hosts.jobs(LEADER).push(0).await?; // so that its worker learns of the job first
         assert!(time_to_drain(hosts).await? < 2 * SECOND);
         assert_eq!([false, true].map(|outcome| workers.count(|run| run.is_completed == outcome)), [1, 1]);
         Ok(())

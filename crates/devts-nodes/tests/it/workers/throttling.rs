@@ -73,8 +73,8 @@ async fn assert_drains_cheaply(hosts: &Hosts, provider: Provider, mails: u64, te
     let ideal = provider.period * mails as u32 / provider.refill;
     let provider = Shared::new(provider);
     start_workers(hosts, &provider);
-    let started = hosts.world.now();
     hosts.jobs(0).push_all(0..mails).concurrency_key(|mail| (mail % tenants).to_string()).await?;
+    let started = hosts.world.now();
     while provider.get().sent < mails {
         hosts.sleep(SECOND).await;
         let Provider { calls, sent, .. } = provider.get();

@@ -51,9 +51,9 @@ fn instances_do_not_read_from_the_leader_while_claims_are_renewed() {
         hosts.jobs(0).workers(1, async |_| pending::<()>().await);
         hosts.jobs(0).push(0).await?;
         let busy = calls_in_ten_seconds(hosts, 3..5).await?;
-        // For each of the eleven commands, both instances respond to its append and to its commit. That saves
-        // a heartbeat at least every other time, depending on their phase.
-        let bound = idle + 2 * 2 * 11 - 11;
+        // Both instances respond to the append of each of the eleven commands. That nearly always saves a
+        // heartbeat, depending on their phase.
+        let bound = idle + 2 * 3;
         assert!(busy <= bound, "{idle} calls while idle, and {busy} while a job runs");
 
         for queues in &hosts.queues[3..5] {
